@@ -1,12 +1,16 @@
 //! Moves messages between a client, its session, its database and the log.
 
+use std::convert::Infallible;
 use std::io;
+use std::pin::Pin;
 
 use bytes::{Buf, BufMut, BytesMut};
 use quorumkv_secure::{Event, Record, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::timeout;
+use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::connection::{CLOSE_TIMEOUT, Front, REPLAY_WAIT};
 use super::locks::{self, Agent, Job};
@@ -18,6 +22,7 @@ use crate::core::request::Request;
 use crate::core::{Answer, Reply};
 use crate::server::migration;
 use crate::storage::postgres::Connected;
+use crate::storage::stream;
 use crate::wire::{Frame, MAX_DATABASE_FRAME, Message, WireError, frame};
 
 /// The number of bytes that a client may pipeline.
@@ -54,14 +59,13 @@ impl Front {
     pub(super) async fn relay(
         &self,
         client: &mut Stream,
-        mut received: BytesMut,
+        received: BytesMut,
         connected: Connected,
         session: &mut Session,
         cancelled: &Notify,
     ) -> io::Result<()> {
-        let Connected { stream: mut database, greeting } = connected;
+        let Connected { stream: database, greeting } = connected;
         let agent = Agent::new(self, &greeting).await;
-        let mut job = Job::default();
         frame(&mut session.to_client, b'R', |out| out.put_i32(0));
         for frame in greeting {
             // Between responses, the session forwards everything that it need not rewrite.
@@ -71,144 +75,236 @@ impl Front {
                 session.on_database(&frame);
             }
         }
-        let mut answers = BytesMut::with_capacity(DATABASE_BUFFER);
-        // Polling a token takes its lock, so each session has its own.
-        let mut draining = std::pin::pin!(self.draining.child_token().cancelled_owned());
         let description = std::mem::take(&mut session.client);
-        let mut turn = Slot::Empty;
-        // It lasts for a whole wait, so that no request falls between two ticks.
-        let mut cancel = std::pin::pin!(cancelled.notified());
+        let mut pump = Pump {
+            front: self,
+            client,
+            received,
+            database,
+            answers: BytesMut::with_capacity(DATABASE_BUFFER),
+            session,
+            description: &description,
+            turn: Slot::Empty,
+            agent: agent.as_ref(),
+            job: Job::default(),
+            cancelled,
+            cancellation: Box::pin(cancelled.notified()),
+            draining: Box::pin(self.draining.child_token().cancelled_owned()),
+        };
+        let Err(end) = pump.run().await;
+        // The turn and the locks must not wait for a client that does not read.
+        drop(pump);
+        drop(agent);
+        match end {
+            Stop::Closed => Ok(()),
+            Stop::Broken(error) => Err(error),
+            Stop::Fatal(error) => timeout(CLOSE_TIMEOUT, startup::refuse(client, &error)).await?,
+        }
+    }
+}
+
+/// The IO state of one connection.
+struct Pump<'a> {
+    front: &'a Front,
+    client: &'a mut Stream,
+    received: BytesMut,
+    database: stream::Stream,
+    answers: BytesMut,
+    session: &'a mut Session,
+    description: &'a str,
+    turn: Slot<'a>,
+    agent: Option<&'a Agent<'a>>,
+    job: Job<'a>,
+    cancelled: &'a Notify,
+    /// It lasts for a whole wait, so that no cancel request falls between two ticks.
+    cancellation: Pin<Box<Notified<'a>>>,
+    /// Polling a token takes its lock, so each session has its own.
+    draining: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+/// Why a connection ends.
+enum Stop {
+    Closed,
+    Broken(io::Error),
+    Fatal(Box<Message>),
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Self::Broken(error)
+    }
+}
+
+impl From<Message> for Stop {
+    fn from(error: Message) -> Self {
+        Self::Fatal(Box::new(error))
+    }
+}
+
+impl Pump<'_> {
+    async fn run(&mut self) -> Result<Infallible, Stop> {
         loop {
-            if let Some(agent) = &agent {
-                job.follow(agent, session);
-                if let Err(error) = agent.settle(session).await {
-                    return startup::refuse(client, &error).await;
-                }
+            if let Some(agent) = self.agent {
+                self.job.follow(agent, self.session);
+                agent.settle(self.session).await?;
             }
-            // The status is shared between threads, so it is read once per burst of messages.
-            let mut serves = false;
-            while session.awaits_client()
-                && let Some(message) = next(client, &mut received, session, &mut turn).await?
-            {
-                serves = serves || self.orderer.is_serving();
-                if session.is_between_transactions() && !serves {
-                    startup::send(client, &session.to_client).await?;
-                    session.to_client.clear();
-                    // The database has lost commits, so it may show older data than this client has seen.
-                    if let Err(reason) = self.orderer.served_within(REPLAY_WAIT).await {
-                        return startup::refuse(client, &Message::error("57P03", reason)).await;
-                    }
-                }
-                migration::on_message(message.tag(), message.body().len()).await;
-                session.on_client(message);
+            self.take_messages().await?;
+            if let Some(command) = self.session.turn_command.take() {
+                self.obey(command).await?;
+                continue;
             }
-            match session.turn_command.take() {
-                Some(Command::Take) => {
-                    cancel.set(cancelled.notified());
-                    turn = Slot::take(&self.orderer, &description, session.locks.expected);
-                }
-                Some(Command::Fill(fill)) => {
-                    if let Some(agent) = &agent
-                        && !agent.may_commit(session).await
-                    {
-                        return startup::refuse(client, &locks::lost()).await;
-                    }
-                    session.on_filled(turn.fill(&self.orderer, fill).await);
-                    continue;
-                }
-                Some(Command::Withdraw) => turn = Slot::Empty,
-                None => {}
-            }
-            let limits = session.settings.turn_limits.unwrap_or_default();
-            if let Some(catalog) = self.catalog.as_ref().filter(|_| session.awaits_catalog()) {
-                let is_read = session.is_classifying();
-                session.on_catalog(if is_read { catalog.for_reads().await } else { catalog.current().await });
+            if let Some(catalog) = self.front.catalog.as_ref().filter(|_| self.session.awaits_catalog()) {
+                let is_read = self.session.is_classifying();
+                self.session.on_catalog(if is_read {
+                    catalog.for_reads().await
+                } else {
+                    catalog.current().await
+                });
                 // After a rejection, the client's next message may already be buffered.
                 continue;
             }
-            if session.to_client.has_remaining() {
-                for _ in 0..session.take_denials() {
-                    self.audit_denial(client, session);
-                }
-                tokio::select! {
-                    biased;
-                    sent = startup::send(client, &session.to_client) => sent?,
-                    // The client does not read, and has a part of a message.
-                    _ = turn.event(limits, true), if turn.is_held() => return Err(io::ErrorKind::TimedOut.into()),
-                }
-                if session.to_client.len() > LARGE_ANSWER {
-                    // Both buffers would keep the size of the largest row for as long as the session lasts.
-                    session.to_client = BytesMut::new();
-                    answers = BytesMut::from(&answers[..]);
-                }
-                session.to_client.clear();
+            self.flush().await?;
+            if self.session.has_ended() {
+                return Err(Stop::Closed);
             }
-            if session.has_ended() {
-                return Ok(());
-            }
-            if let Some(request) = session.take_order() {
-                let answer = match self.hold_back(session, (&mut database, &mut answers), cancelled).await? {
-                    Some(refusal) => refusal,
-                    None => self.order(request).await,
-                };
-                session.on_answer(answer);
+            let Some(request) = self.session.take_order() else {
+                self.await_event().await?;
                 continue;
+            };
+            let database = (&mut self.database, &mut self.answers);
+            let answer = match self.front.hold_back(self.session, database, self.cancelled).await? {
+                Some(refusal) => refusal,
+                None => self.front.order(request).await,
+            };
+            self.session.on_answer(answer);
+        }
+    }
+
+    /// Passes the client's buffered messages to the session, as far as that is ready for them.
+    async fn take_messages(&mut self) -> Result<(), Stop> {
+        let Self { front, client, received, session, turn, .. } = self;
+        // The status is shared between threads, so it is read once per burst of messages.
+        let mut serves = false;
+        while session.awaits_client()
+            && let Some(message) = next(client, received, session, turn).await?
+        {
+            serves = serves || front.orderer.is_serving();
+            if session.is_between_transactions() && !serves {
+                startup::send(client, &session.to_client).await?;
+                session.to_client.clear();
+                // The database has lost commits, so it may show older data than this client has seen.
+                front
+                    .orderer
+                    .served_within(REPLAY_WAIT)
+                    .await
+                    .map_err(|reason| Message::error("57P03", reason))?;
             }
-            if let Some(agent) = &agent {
-                agent.before_statement(session);
+            migration::on_message(message.tag(), message.body().len()).await;
+            session.on_client(message);
+        }
+        Ok(())
+    }
+
+    async fn obey(&mut self, command: Command) -> Result<(), Stop> {
+        match command {
+            Command::Take => {
+                self.cancellation.set(self.cancelled.notified());
+                self.turn = Slot::take(&self.front.orderer, self.description, self.session.locks.expected);
             }
-            let (works_in_turn, may_drain) =
-                (turn.is_held() && !session.is_idle(), session.is_between_transactions());
-            rewind(&mut received, CLIENT_BUFFER);
-            rewind(&mut answers, DATABASE_BUFFER);
-            let has_output = database.write.has_pending(&session.to_database);
-            let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
-            tokio::select! {
-                // Send a pending query before polling anything else, unless the session has lost its locks.
-                biased;
-                error = job.run(agent.as_ref(), &mut session.locks, works_in_turn) => match (error, &agent) {
-                    (Some(error), _) => return timeout(CLOSE_TIMEOUT, startup::refuse(client, &error)).await?,
-                    (None, Some(agent)) => agent.end_local_wait(session).await,
-                    (None, None) => {}
-                },
-                // The database may have to send responses before it can read more.
-                sent = database.write.send(&mut session.to_database), if has_output => sent?,
-                event = turn.event(limits, awaits_client), if turn.is_held() || awaits_turn => {
-                    match event {
-                        turns::Event::Granted(grant) => session.on_grant(grant),
-                        turns::Event::Refused(answer) => session.on_no_turn(answer),
-                        turns::Event::Tick => if let Slot::Waiting(_, queued) = &mut turn {
-                            self.supervise(session, (&mut database, &mut answers), queued).await?;
-                        },
-                        turns::Event::Ended(error) => {
-                            tracing::info!(client = description, "{}", error.message);
-                            drop(database);
-                            return timeout(CLOSE_TIMEOUT, startup::refuse(client, &error)).await?;
-                        }
-                    }
+            Command::Fill(fill) => {
+                if let Some(agent) = self.agent {
+                    agent.before_commit(self.session).await?;
                 }
-                () = &mut cancel, if awaits_turn => session.on_no_turn(cancellation()),
-                () = &mut draining, if may_drain => {
-                    let message = Message::error("57P01", "terminating connection because the server is stopping");
-                    return startup::refuse(client, &message).await;
+                self.session.on_filled(self.turn.fill(&self.front.orderer, fill).await);
+            }
+            Command::Withdraw => self.turn = Slot::Empty,
+        }
+        Ok(())
+    }
+
+    /// Sends the session's output to the client.
+    async fn flush(&mut self) -> io::Result<()> {
+        let Self { front, client, answers, session, turn, .. } = self;
+        if session.to_client.is_empty() {
+            return Ok(());
+        }
+        for _ in 0..session.take_denials() {
+            front.audit_denial(client, session);
+        }
+        let limits = session.settings.turn_limits.unwrap_or_default();
+        tokio::select! {
+            biased;
+            sent = startup::send(client, &session.to_client) => sent?,
+            // The client does not read, and has a part of a message.
+            _ = turn.event(limits, true), if turn.is_held() => return Err(io::ErrorKind::TimedOut.into()),
+        }
+        if session.to_client.len() > LARGE_ANSWER {
+            // Both buffers would keep the size of the largest row for as long as the session lasts.
+            session.to_client = BytesMut::new();
+            *answers = BytesMut::from(&answers[..]);
+        }
+        session.to_client.clear();
+        Ok(())
+    }
+
+    async fn await_event(&mut self) -> Result<(), Stop> {
+        let Self { client, received, database, answers, session, turn, .. } = self;
+        rewind(received, CLIENT_BUFFER);
+        rewind(answers, DATABASE_BUFFER);
+        if let Some(agent) = self.agent {
+            agent.before_statement(session);
+        }
+        let limits = session.settings.turn_limits.unwrap_or_default();
+        let has_output = database.write.has_pending(&session.to_database);
+        let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
+        let (works_in_turn, may_drain) =
+            (turn.is_held() && !session.is_idle(), session.is_between_transactions());
+        tokio::select! {
+            // Send a pending query before polling anything else, unless the session has lost its locks.
+            biased;
+            due = self.job.run(self.agent, &mut session.locks, works_in_turn) => due?.end_local_wait(session).await,
+            // The database may have to send responses before it can read more.
+            sent = database.write.send(&mut session.to_database), if has_output => sent?,
+            event = turn.event(limits, awaits_client), if turn.is_held() || awaits_turn => {
+                self.on_turn_event(event).await?;
+            }
+            () = &mut self.cancellation, if awaits_turn => session.on_no_turn(cancellation()),
+            () = &mut self.draining, if may_drain => {
+                return Err(Message::error("57P01", "terminating connection because the server is stopping").into());
+            }
+            read = client.read_buf(received), if received.len() < READ_AHEAD || awaits_client => {
+                if read? == 0 {
+                    return Err(Stop::Closed);
                 }
-                read = client.read_buf(&mut received), if received.len() < READ_AHEAD || awaits_client => {
-                    if read? == 0 {
-                        return Ok(());
-                    }
+            }
+            read = database.read.receive(answers) => {
+                if read? == 0 {
+                    return Err(Message::error("57P01", "the database has closed the connection").into());
                 }
-                read = database.read.receive(&mut answers) => {
-                    if read? == 0 {
-                        let message = Message::error("57P01", "the database has closed the connection");
-                        return startup::refuse(client, &message).await;
-                    }
-                    if let Err(error) = forward(&mut answers, session) {
-                        let message = Message::error("54000", format!("protocol violation by the database: {error}"));
-                        return startup::refuse(client, &message).await;
-                    }
-                }
+                let violation = |error| Message::error("54000", format!("protocol violation by the database: {error}"));
+                forward(answers, session).map_err(violation)?;
             }
         }
+        Ok(())
+    }
+
+    async fn on_turn_event(&mut self, event: turns::Event) -> Result<(), Stop> {
+        match event {
+            turns::Event::Granted(grant) => self.session.on_grant(grant),
+            turns::Event::Refused(answer) => self.session.on_no_turn(answer),
+            turns::Event::Tick => {
+                if let Slot::Waiting(_, queued) = &mut self.turn {
+                    self.front
+                        .supervise(self.session, (&mut self.database, &mut self.answers), queued)
+                        .await?;
+                }
+            }
+            turns::Event::Ended(error) => {
+                tracing::info!(client = self.description, "{}", error.message);
+                return Err(error.into());
+            }
+        }
+        Ok(())
     }
 }
 

@@ -74,12 +74,7 @@ impl<'a> Agent<'a> {
         if session.is_idle() {
             session.locks.position = None;
             if std::mem::take(&mut session.locks.is_unsettled) && session.locks.is_enabled {
-                let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
-                self.client.retain(&held).await;
-                for lock in held.difference(&self.client.held()) {
-                    self.acquire(*lock, false).await?.map_err(errors::denied)?;
-                }
-                session.locks.holds_any = !held.is_empty();
+                session.locks.holds_any = self.follow_database().await.map_err(errors::fatal)?;
             }
         }
         Ok(())
@@ -92,9 +87,10 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Whether the session may commit its turn.
-    pub(in crate::server::front) async fn may_commit(&self, session: &Session) -> bool {
-        !(session.locks.holds_any || session.locks.is_unsettled) || self.client.cover_turn().await
+    /// Checks that the session may commit its turn. An error ends the session.
+    pub(in crate::server::front) async fn before_commit(&self, session: &Session) -> Result<(), Message> {
+        let may_hold = session.locks.holds_any || session.locks.is_unsettled;
+        if may_hold && !self.client.cover_turn().await { Err(errors::lost()) } else { Ok(()) }
     }
 
     /// Cancels a statement that holds up all writes while it waits for a lock which only its database knows of.
@@ -102,6 +98,16 @@ impl<'a> Agent<'a> {
         if self.monitor.end_wait(self.process).await == Ok(true) {
             session.locks.failure = Some(errors::blocks_writes());
         }
+    }
+
+    /// Makes the session's locks in the cluster those in its database. Returns whether there are any.
+    async fn follow_database(&self) -> Result<bool, Message> {
+        let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
+        self.client.retain(&held).await;
+        for lock in held.difference(&self.client.held()) {
+            self.acquire(*lock, false).await?.map_err(errors::denied)?;
+        }
+        Ok(!held.is_empty())
     }
 
     async fn acquire(&self, lock: Lock, waits: bool) -> Result<Result<u64, Denial>, Message> {
@@ -119,9 +125,7 @@ impl<'a> Agent<'a> {
             (Err(Denial::Busy), subject) => {
                 if stance == Stance::Waits && matches!(subject, Subject::Wait(_)) {
                     // The holder may wait for a lock that this message has released.
-                    self.client
-                        .retain(&self.monitor.held(self.process).await.map_err(errors::unavailable)?)
-                        .await;
+                    self.follow_database().await?;
                 }
                 self.wait(lock, stance, question.lock_timeout).await?
             }
@@ -196,14 +200,13 @@ impl<'a> Job<'a> {
         *self = Self { question: locks.question, verdict, answer: None };
     }
 
-    /// Does the work. Returns an error that ends the session, or `None` when [`Agent::end_local_wait`] is due. This
-    /// is cancel-safe.
+    /// Does the work, until [`Agent::end_local_wait`] is due. An error ends the session. This is cancel-safe.
     pub(in crate::server::front) async fn run(
         &mut self,
         agent: Option<&'a Agent<'a>>,
         locks: &mut super::SessionLocks,
         is_in_turn: bool,
-    ) -> Option<Message> {
+    ) -> Result<&'a Agent<'a>, Message> {
         let is_involved = locks.holds_any || locks.is_unsettled || locks.needs_check();
         let Some(agent) = agent.filter(|_| is_involved) else { return pending().await };
         let work = async {
@@ -229,9 +232,9 @@ impl<'a> Job<'a> {
         };
         tokio::select! {
             biased;
-            () = agent.client.lost() => Some(errors::lost()),
-            error = work => Some(error),
-            () = sleep(MAX_WAIT_IN_TURN), if is_in_turn => None,
+            () = agent.client.lost() => Err(errors::lost()),
+            error = work => Err(error),
+            () = sleep(MAX_WAIT_IN_TURN), if is_in_turn => Ok(agent),
         }
     }
 }

@@ -11,8 +11,13 @@ pub(in crate::server::front) fn timed_out() -> Message {
     Message::error("55P03", "canceling statement due to lock timeout")
 }
 
-pub(in crate::server::front) fn lost() -> Message {
-    Message::error("57P01", "terminating connection because its advisory locks are lost")
+/// The form of an error that ends a session after a statement, which may have committed.
+pub(super) fn fatal(error: Message) -> Message {
+    Message { code: "08006".to_owned(), ..error }
+}
+
+pub(super) fn lost() -> Message {
+    Message::error("08006", "terminating connection because its advisory locks are lost")
         .hint("This server was cut off from ZooKeeper. Reconnect, and take the locks again.")
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 pub(super) use agent::{Agent, Job};
-pub(super) use errors::{explain_reply, lost, timed_out};
+pub(super) use errors::{explain_reply, timed_out};
 
 use super::answers::warning;
 use super::group::Group;
