@@ -181,6 +181,12 @@ impl Core {
         self.applier.last_turn()
     }
 
+    /// Whether a request waits for the turn that this server holds.
+    #[must_use]
+    pub fn is_turn_contended(&self) -> bool {
+        self.applier.is_turn_contended()
+    }
+
     /// Handles an input, and returns the outputs. `wall` is the wall clock in microseconds.
     pub fn handle(&mut self, wall: i64, input: Input) -> Vec<Output> {
         self.clock += wall.saturating_sub(self.wall).clamp(0, MAX_CLOCK_STEP);

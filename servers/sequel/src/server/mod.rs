@@ -156,6 +156,8 @@ pub struct Status {
     pub turn: Option<OpenTurn>,
     /// The position of the last undecided turn that it has read.
     pub last_turn: Option<u64>,
+    /// Whether a request waits for the turn that it holds.
+    pub is_turn_contended: bool,
 }
 
 impl Status {

@@ -168,6 +168,11 @@ impl Orderer {
         }
     }
 
+    /// Waits until a request waits for the open turn, or the server stops.
+    pub(super) async fn turn_contended(&self) {
+        let _ = self.status.clone().wait_for(|status| status.is_turn_contended).await;
+    }
+
     /// The turn for which all writes wait.
     pub(super) fn open_turn(&self) -> Option<OpenTurn> {
         self.status.borrow().turn.clone()

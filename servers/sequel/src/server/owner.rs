@@ -218,6 +218,7 @@ impl Owner {
             diverged: self.core.diverged(),
             turn: self.core.open_turn(),
             last_turn: self.core.last_turn(),
+            is_turn_contended: self.core.is_turn_contended(),
             caught_up: self.core.is_serving(),
             serving: self.core.is_serving() && !self.finding.outvoted,
             finding: self.finding.clone(),

@@ -10,7 +10,7 @@ use super::holding::Held;
 use super::{Applier, State};
 use crate::core::outcomes::Record;
 use crate::core::reader::Entry;
-use crate::core::request::{Batch, Request};
+use crate::core::request::{Batch, Request, Work};
 use crate::core::sequencer::Sequencer;
 use crate::core::transaction::Transaction;
 use crate::core::turn::{Decision, Holder, OpenTurn};
@@ -125,6 +125,16 @@ impl Applier {
                 && !self.turns.decisions.contains_key(position)
         };
         self.queue.iter().rfind(is_undecided).map(|entry| entry.position)
+    }
+
+    /// No client waits for an aborted turn or an audit. Anything may follow a full queue.
+    pub(in crate::core) fn is_turn_contended(&self) -> bool {
+        let waits = |Entry { position, batch }: &Entry| {
+            let mut requests = batch.iter().flat_map(|batch| &batch.requests);
+            !self.turns.decisions.contains_key(position)
+                && requests.any(|request| request.work != Work::Audit)
+        };
+        self.turns.held.is_some() && (!self.has_capacity() || self.queue.iter().skip(1).any(waits))
     }
 
     /// Whether all other servers would have to wait for this one to catch up, if it took a turn.

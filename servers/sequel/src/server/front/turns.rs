@@ -59,12 +59,14 @@ pub(super) enum Event {
 pub(super) enum Slot<'a> {
     #[default]
     Empty,
-    Waiting(BoxFuture<'a, Result<(Grant, Turn), Answer>>, Box<Queued>),
-    Held(Turn, Instant),
+    Waiting(BoxFuture<'a, Result<(Grant, Turn), Answer>>, Box<Queued<'a>>),
+    /// With its beginning, and the means to find out whether writes wait if its client may pause until then.
+    Held(Turn, Instant, Option<&'a Orderer>),
 }
 
 /// The state of a wait for a turn.
-pub(super) struct Queued {
+pub(super) struct Queued<'a> {
+    lenience: Option<&'a Orderer>,
     pub(super) since: Instant,
     /// When it was last checked for a deadlock.
     pub(super) probed: Instant,
@@ -90,8 +92,9 @@ impl<'a> Slot<'a> {
                 }
             }
         };
-        let now = Instant::now();
-        Self::Waiting(granted.boxed(), Box::new(Queued { since: now, probed: now, wait: None }))
+        // A worker pauses while it does the job whose row it has locked.
+        let (now, lenience) = (Instant::now(), locking.locks_rows.then_some(orderer));
+        Self::Waiting(granted.boxed(), Box::new(Queued { lenience, since: now, probed: now, wait: None }))
     }
 
     pub(super) const fn is_held(&self) -> bool {
@@ -101,7 +104,7 @@ impl<'a> Slot<'a> {
     /// Ends the turn with these writes.
     pub(super) async fn fill(&mut self, orderer: &Orderer, fill: Fill) -> Answer {
         match std::mem::take(self) {
-            Self::Held(turn, _) => orderer.fill(turn, fill).await,
+            Self::Held(turn, ..) => orderer.fill(turn, fill).await,
             Self::Empty | Self::Waiting(..) => Answer::NotOrdered("it has no turn".to_owned()),
         }
     }
@@ -110,15 +113,21 @@ impl<'a> Slot<'a> {
     pub(super) async fn event(&mut self, limits: TurnLimits, is_idle: bool) -> Event {
         let event = match self {
             Self::Empty => std::future::pending().await,
-            Self::Waiting(granted, _) => match tokio::time::timeout(TICK, granted).await {
+            Self::Waiting(granted, queued) => match tokio::time::timeout(TICK, granted).await {
                 Ok(Ok((grant, turn))) => {
-                    *self = Self::Held(turn, Instant::now());
+                    *self = Self::Held(turn, Instant::now(), queued.lenience);
                     return Event::Granted(grant);
                 }
                 Ok(Err(answer)) => Event::Refused(answer),
                 Err(_) => return Event::Tick,
             },
-            Self::Held(turn, since) => {
+            Self::Held(turn, since, lenience) => {
+                let pause = async {
+                    sleep(limits.idle).await;
+                    if let Some(orderer) = lenience {
+                        orderer.turn_contended().await;
+                    }
+                };
                 let deadline = since.checked_add(limits.total).filter(|_| !limits.total.is_zero());
                 Event::Ended(tokio::select! {
                     biased;
@@ -127,7 +136,7 @@ impl<'a> Slot<'a> {
                         Answer::Reply(_) | Answer::ResultLost => aborted("its turn has ended"),
                     },
                     () = sleep_until(deadline.unwrap_or(*since)), if deadline.is_some() => overdue(limits.total),
-                    () = sleep(limits.idle), if is_idle && !limits.idle.is_zero() => idle(limits.idle),
+                    () = pause, if is_idle && !limits.idle.is_zero() => idle(limits.idle),
                 })
             }
         };

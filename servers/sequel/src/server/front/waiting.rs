@@ -33,7 +33,7 @@ impl Front {
         &self,
         session: &mut Session,
         database: Database<'_>,
-        queued: &mut Queued,
+        queued: &mut Queued<'_>,
     ) -> io::Result<()> {
         if queued.wait.is_none() {
             match begin_wait(session, database).await? {

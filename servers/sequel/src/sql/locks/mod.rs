@@ -31,6 +31,8 @@ pub struct Locking {
     pub is_dynamic: bool,
     /// Whether it has a `LOCK` that is stronger than a read's.
     pub locks_tables: bool,
+    /// Whether it has `FOR UPDATE` or `FOR SHARE`.
+    pub locks_rows: bool,
     /// Whether it has `NOWAIT`.
     pub has_nowait: bool,
     /// Whether it has `SKIP LOCKED`.
@@ -82,6 +84,7 @@ impl Locking {
             is_unwrapped: self.is_unwrapped || other.is_unwrapped,
             is_dynamic: self.is_dynamic || other.is_dynamic,
             locks_tables: self.locks_tables || other.locks_tables,
+            locks_rows: self.locks_rows || other.locks_rows,
             has_nowait: self.has_nowait || other.has_nowait,
             skips: self.skips || other.skips,
             lock_timeout: self.lock_timeout.max(other.lock_timeout),
@@ -113,7 +116,8 @@ impl Locking {
     }
 
     fn scan(&mut self, tokens: &Tokens<'_>, at: usize) {
-        if tokens.begins_with_one_of(at, &["pg_advisory", "pg_try_advisory"]) {
+        if tokens.begins_with_one_of(at, &["pg_advisory", "pg_try_advisory"]) && !tokens.follows(at, &["as"])
+        {
             self.is_advisory = true;
             self.is_unwrapped |= !is_wrapper(tokens, at);
         } else if tokens.is(at, "lock") && tokens.begins_statement(at) {
@@ -133,6 +137,7 @@ impl Locking {
         self.is_dynamic |= at > 0 && tokens.is(at, "execute");
         self.has_nowait |=
             tokens.is(at, "nowait") && tokens.is_name(at.wrapping_sub(1)) && tokens.text(at + 1) != "=";
+        self.locks_rows |= tokens.follows(at, &["for", "key"]) && tokens.is_one_of(at, &["share", "update"]);
         self.skips |= tokens.is(at, "skip") && tokens.is(at + 1, "locked");
     }
 }
@@ -212,8 +217,8 @@ mod tests {
                 Locking { is_unwrapped: true, is_dynamic: true, ..advisory },
             ),
             ("SELECT brief()", Locking { locks_tables: true, lock_timeout: parse_timeout("2000"), ..none }),
-            ("TABLE next", Locking { skips: true, ..none }),
-            ("TABLE t FOR SHARE NOWAIT", Locking { has_nowait: true, ..none }),
+            ("TABLE next", Locking { locks_rows: true, skips: true, ..none }),
+            ("TABLE t FOR SHARE NOWAIT", Locking { locks_rows: true, has_nowait: true, ..none }),
         ] {
             assert_eq!(sources.locking(&Tokens::of(sql)), expected, "{sql}");
         }
