@@ -7,6 +7,7 @@
 
 mod client;
 mod generator;
+mod locks;
 
 use std::collections::BTreeMap;
 use std::env;
