@@ -15,7 +15,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The writes of each client in a row.
 const WRITES: usize = 10;
 
-async fn connect(server: &Keeperd) -> Result<Client> {
+pub(super) async fn connect(server: &Keeperd) -> Result<Client> {
     let connector = Client::connector().with_session_timeout(Duration::from_secs(10));
     Ok(connector.connect(&server.address()).await?)
 }
@@ -108,7 +108,7 @@ async fn servers_that_lose_their_disks_in_turn_rejoin_as_voters() -> Result<()> 
     Ok(())
 }
 
-async fn names(server: &Keeperd) -> Result<Vec<String>> {
+pub(super) async fn names(server: &Keeperd) -> Result<Vec<String>> {
     let client = connect(server).await?;
     client.sync("/").await?;
     Ok(client.list_children("/").await?)
@@ -146,7 +146,7 @@ async fn a_single_server_grows_to_three_without_losing_anything() -> Result<()> 
     Ok(())
 }
 
-fn change<'a>(joining: &'a str, leaving: &'a str) -> EnsembleUpdate<'a, Split<'a, char>> {
+pub(super) fn change<'a>(joining: &'a str, leaving: &'a str) -> EnsembleUpdate<'a, Split<'a, char>> {
     EnsembleUpdate::Incremental { joinings: joining.split(' '), leavings: leaving.split(' ') }
 }
 
@@ -175,7 +175,7 @@ async fn two_servers_with_data_of_their_own_do_not_become_one_ensemble() -> Resu
 }
 
 /// Waits until a server's log contains this text.
-async fn wait_for_log(server: &Keeperd, what: &str) -> Result<()> {
+pub(super) async fn wait_for_log(server: &Keeperd, what: &str) -> Result<()> {
     let started = Instant::now();
     while !server.log().contains(what) {
         ensure!(started.elapsed() < WAIT_TIMEOUT, "the log lacks {what:?}: {}", server.log());
@@ -253,7 +253,7 @@ async fn garbage_and_a_full_disk_do_not_disrupt_the_ensemble() -> Result<()> {
 }
 
 /// The digest of super:secret.
-const SUPER: &str = "--super-digest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+pub(super) const SUPER: &str = "--super-digest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_super_user_adds_and_removes_servers() -> Result<()> {

@@ -6,3 +6,4 @@ mod ensemble;
 mod linearizable;
 mod reliability;
 mod settings;
+mod succession;
