@@ -18,7 +18,7 @@ REFUSED = {
     "insecure=false": "set tls.secret",
     "tls.secret=nodes,backup.claim=backups": "set tls.adminSecret",
     "insecure=true,restore.file=backup.jsonl.gz": "set restore.claim",
-    "insecure=true,keeperd.replicas=1": "keeperd/replicas",
+    "insecure=true,keeperd.replicas=0": "keeperd/replicas",
     "insecure=true,kvd.replica=5": "replica",
 }
 
