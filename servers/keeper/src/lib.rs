@@ -33,13 +33,17 @@
 //! | [`core`] | the state machine, without IO; the simulator runs the same code |
 //! | [`storage`] | the data directory: log, snapshots and identity |
 //! | [`server`] | sockets, tasks and clocks around the two |
+//! | `import` | reads the directories of Apache ZooKeeper |
+//! | `backup` | `keeperd backup` and `keeperd restore` |
 //! | [`config`] | flags, variables, TOML and `zoo.cfg` |
 //! | [`program`] | the `keeperd` command |
 
+mod backup;
 pub mod config;
 pub mod core;
 #[cfg(test)]
 mod fuzz;
+mod import;
 pub mod program;
 mod released;
 pub mod server;

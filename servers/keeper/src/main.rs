@@ -6,5 +6,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    quorumkv_server::main::<quorumkv_keeper::program::Keeperd>()
+    quorumkv_keeper::program::main()
 }

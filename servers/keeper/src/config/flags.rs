@@ -23,7 +23,7 @@ pub struct Flags {
     /// Without --secure or --tls, the other ports stay plain [default: none]
     #[arg(long, value_name = "PORT")]
     pub secure_port: Option<u16>,
-    /// Data directory; created at the first start
+    /// Data directory; created at the first start. If it is Apache ZooKeeper's, its data is imported
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Force a new ensemble after a permanent loss of quorum, from the directory of the most up-to-date
@@ -132,6 +132,8 @@ impl DerefMut for Flags {
 const EXAMPLE: &str = r#"Examples:
   # A server for this machine.
   keeperd --port 2181 --data-dir /var/lib/keeperd
+  # In place of a stopped Apache ZooKeeper, with its data.
+  keeperd --config /etc/zookeeper/conf/zoo.cfg --insecure
   # The first of three servers, on the machines a, b and c, after `kvctl certs init certs a b c`.
   keeperd --id 1 --host 0.0.0.0 --secure certs/a --data-dir /var/lib/keeperd \
     --servers "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181 server.3=c:2888:3888;2181""#;

@@ -6,6 +6,7 @@ mod pod;
 mod properties;
 #[doc(hidden)]
 pub mod settings;
+mod takeover;
 mod zoo_cfg;
 mod zookeeper;
 
@@ -23,6 +24,7 @@ use crate::core::ensemble::{self, ServerListError, Servers};
 use crate::server::{self, Limits, TlsConfig, UnknownWord, Whitelist};
 use crate::storage;
 use flags::Flags;
+pub(crate) use takeover::Startup;
 
 /// The name of the program, and its defaults.
 pub const PROFILE: Profile = Profile {
@@ -139,10 +141,15 @@ impl Config {
     /// # Panics
     /// The matches are not those of [`Flags`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
-        Self::from_sources(matches, zookeeper::environment())
+        Self::from_sources(matches, zookeeper::environment(), false).map(|startup| startup.config)
     }
 
-    fn from_sources(matches: &ArgMatches, environment: zookeeper::Environment) -> Result<Self, ConfigError> {
+    /// Only a caller that `imports` may start on ZooKeeper's directory. Any other would serve an empty tree.
+    fn from_sources(
+        matches: &ArgMatches,
+        environment: zookeeper::Environment,
+        imports: bool,
+    ) -> Result<Startup, ConfigError> {
         let given = Flags::from_arg_matches(matches).expect("optional flags of this command");
         let (mut flags, file) = match layered(matches) {
             Ok(flags) => (flags, None),
@@ -152,15 +159,16 @@ impl Config {
             Err(error) => return Err(error.into()),
         };
         let pod = pod::apply(&mut flags)?;
-        let zookeeper::ImportedSettings { is_configured, is_tls_only, mut warnings } =
+        let zookeeper::ImportedSettings { is_configured, is_tls_only, takeover, mut warnings } =
             zookeeper::apply(file, environment, &mut flags)?;
         keep_other_ports_plain(&mut flags);
         let ensemble = ensemble_config(&flags)?;
         warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
         let mut config = Self::from_flags(flags, warnings)?;
         config.server.is_tls_only = is_tls_only;
+        let source = if imports { takeover.apply(&mut config.server, &mut config.warnings) } else { None };
         config.server.pod = pod.map(|name| Pod::new(name, config.server.data_dir.clone()));
-        Ok(config)
+        Ok(Startup { config, source })
     }
 
     fn from_flags(mut flags: Flags, warnings: Vec<String>) -> Result<Self, ConfigError> {

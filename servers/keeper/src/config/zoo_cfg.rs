@@ -121,9 +121,9 @@ fn words(text: &str, warnings: &mut Vec<String>) -> String {
     known.join(",")
 }
 
-struct Value<'a> {
-    key: &'a str,
-    text: &'a str,
+pub(super) struct Value<'a> {
+    pub(super) key: &'a str,
+    pub(super) text: &'a str,
 }
 
 impl Value<'_> {
@@ -140,7 +140,7 @@ impl Value<'_> {
         if self.text == "-1" { Ok(None) } else { Ok(Some(Time(Duration::from_millis(self.number()?)))) }
     }
 
-    fn boolean(&self) -> Result<bool, ConfigError> {
+    pub(super) fn boolean(&self) -> Result<bool, ConfigError> {
         self.text.to_ascii_lowercase().parse().map_err(|_| self.invalid("true or false"))
     }
 

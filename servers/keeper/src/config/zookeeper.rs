@@ -9,6 +9,7 @@ use std::{env, fs, io};
 use super::flags::Flags;
 use super::properties::{self, Properties};
 use super::settings::SettingError;
+use super::takeover::Takeover;
 use super::{ConfigError, zoo_cfg};
 use crate::core::ensemble::Servers;
 
@@ -37,6 +38,7 @@ pub(super) struct ImportedSettings {
     pub(super) is_configured: bool,
     /// Whether ZooKeeper would open no plaintext port.
     pub(super) is_tls_only: bool,
+    pub(super) takeover: Takeover,
     pub(super) warnings: Vec<String>,
 }
 
@@ -103,6 +105,12 @@ pub(super) fn apply(
         });
         properties.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
+    if file.is_none()
+        && let Some(log_dir) = environment.remove("ZOO_DATA_LOG_DIR")
+    {
+        properties.entry("dataLogDir".to_owned()).or_insert(log_dir);
+    }
+    let takeover = Takeover::take(&mut properties)?;
     let own = flags.clone();
     let mut warnings = zoo_cfg::apply(&properties, flags)?;
     if let Some(missing) = missing.filter(|_| !is_configured) {
@@ -134,7 +142,7 @@ pub(super) fn apply(
                 .to_owned(),
         );
     }
-    Ok(ImportedSettings { is_configured, is_tls_only, warnings })
+    Ok(ImportedSettings { is_configured, is_tls_only, takeover, warnings })
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.

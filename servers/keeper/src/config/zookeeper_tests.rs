@@ -15,7 +15,8 @@ const SERVERS: &str = "server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2182\nser
 fn parse(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Config, String> {
     let matches = super::PROFILE.command::<Flags>().try_get_matches_from([&["keeperd"], arguments].concat());
     let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Config::from_sources(&matches.expect("valid flags"), environment.collect())
+    Config::from_sources(&matches.expect("valid flags"), environment.collect(), true)
+        .map(|startup| startup.config)
         .map_err(|error| error.to_string())
 }
 

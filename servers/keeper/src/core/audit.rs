@@ -1,4 +1,4 @@
-//! The requests that belong in the audit log: refusals, and changes of ACLs and members.
+//! The requests that belong in the audit log: refusals, backups, and changes of ACLs and members.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -130,7 +130,7 @@ impl Connection {
         })
     }
 
-    fn notice(&self, op: i32, outcome: AuditOutcome) -> Notice {
+    pub(super) fn notice(&self, op: i32, outcome: AuditOutcome) -> Notice {
         let (address, user) = (self.address, self.login.user.clone());
         Notice::Audited(AuditedRequest { address, user, operation: name(op), outcome })
     }
@@ -154,6 +154,7 @@ const fn name(op: i32) -> &'static str {
         op::MULTI => "multi",
         op::MULTI_READ => "multiRead",
         op::RECONFIG => "reconfig",
+        op::BACKUP => "backup",
         op::PING => "ping",
         _ => "other",
     }

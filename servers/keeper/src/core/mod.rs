@@ -17,6 +17,7 @@ pub mod txn;
 
 mod apply;
 mod audit;
+mod backup;
 mod connection;
 mod forwarder;
 mod forwarding;
@@ -130,6 +131,7 @@ pub struct Keeper {
     closes: Vec<ConnectionId>,
     notices: Vec<Notice>,
     audit_details: audit::Details,
+    backups: backup::Backups,
     latency: Latency,
     metrics: Metrics,
 }
@@ -174,6 +176,7 @@ impl Keeper {
             closes: Vec::new(),
             notices: Vec::new(),
             audit_details: audit::Details::default(),
+            backups: backup::Backups::default(),
             latency: Latency::default(),
             metrics: Metrics::default(),
             settings,
@@ -400,6 +403,7 @@ impl Keeper {
         if let Some(leader) = leader {
             leader::LeaderContext { leader, state, settings, now: *now }.tick(notices);
         }
+        self.drop_abandoned_backups();
         self.advance_reconfig();
         self.report();
         if self.has_leader() {

@@ -200,6 +200,7 @@ impl Keeper {
             Ok(Request::Auth { scheme, auth }) => self.authenticate(id, &scheme, auth.as_deref()),
             Ok(Request::CloseSession) => self.submit(id, LeaderOp::CloseSession, None),
             Ok(read) => Item::Read(read),
+            Err(RequestError::UnknownOperation(op::BACKUP)) => self.backup(id, packet),
             Err(error @ RequestError::UnknownOperation(_)) => {
                 Item::After { zxid: self.newest(), result: Err(error.code()), last: true }
             }

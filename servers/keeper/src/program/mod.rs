@@ -3,23 +3,33 @@
 #[doc(hidden)]
 pub mod process;
 
+use std::error::Error;
 use std::fmt::Display;
+use std::process::ExitCode;
 
-use clap::ArgMatches;
+use clap::{ArgMatches, Command, CommandFactory};
 use quorumkv_server::Program;
-use quorumkv_server::command_line::frugal_runtime;
+use quorumkv_server::command_line::{frugal_runtime, subcommand};
 use quorumkv_server::open_files::fit_connections;
 use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
 
+use crate::backup::{Backup, Restore};
 use crate::config::flags::Flags;
-use crate::config::{Config, PROFILE};
-use crate::server::Server;
+use crate::config::{Config, PROFILE, Startup};
+use crate::import::{self, Source};
+use crate::server::{self, Server};
 
 /// File descriptors reserved for the log, snapshots and libraries.
 const RESERVED_FILES: usize = 100;
 
-/// The program.
+/// Runs the `keeperd` command.
+#[must_use]
+pub fn main() -> ExitCode {
+    quorumkv_server::main::<CommandLine>()
+}
+
+/// The server alone, as a program.
 #[derive(Debug)]
 pub struct Keeperd;
 
@@ -34,13 +44,51 @@ impl Program for Keeperd {
         Config::from_matches(matches)
     }
 
-    fn run(Config { mut server, warnings, .. }: Config) -> Outcome {
+    fn run(config: Config) -> Outcome {
+        CommandLine::run(Startup { config, source: None })
+    }
+}
+
+/// [`Keeperd`] with the subcommands and the import, whose settings its released type cannot hold.
+struct CommandLine;
+
+impl Program for CommandLine {
+    const PROFILE: Profile = PROFILE;
+    const UNUSABLE_FILE_STATUS: u8 = Keeperd::UNUSABLE_FILE_STATUS;
+    type Flags = Flags;
+    type Config = Startup;
+
+    fn configure(matches: &ArgMatches) -> Result<Startup, impl Display> {
+        Startup::from_matches(matches)
+    }
+
+    fn subcommands() -> Vec<Command> {
+        vec![Backup::command().name("backup"), Restore::command().name("restore")]
+    }
+
+    fn run_subcommand(name: &str) -> Option<Outcome> {
+        match name {
+            "backup" => Some(subcommand(Backup::run)),
+            "restore" => Some(subcommand(async |restore: Restore| restore.run())),
+            _ => None,
+        }
+    }
+
+    fn run(Startup { config: Config { mut server, warnings, .. }, source }: Startup) -> Outcome {
         for warning in warnings {
             tracing::warn!("{warning}");
         }
         server.limits.connections = fit_connections(server.limits.connections, 1, RESERVED_FILES);
-        frugal_runtime(PROFILE.name)?.block_on(serve(PROFILE.name, Server::start(server)))
+        frugal_runtime(PROFILE.name)?.block_on(serve(PROFILE.name, start(server, source)))
     }
+}
+
+async fn start(server: server::Config, source: Option<Source>) -> Result<Server, Box<dyn Error>> {
+    if let Some(source) = source {
+        let server = server.clone();
+        tokio::task::spawn_blocking(move || import::prepare(&source, &server)).await??;
+    }
+    Ok(Server::start(server).await?)
 }
 
 impl Service for Server {

@@ -1,4 +1,4 @@
-//! The server's side of SASL DIGEST-MD5 (RFC 2831), the only password mechanism of ZooKeeper's clients.
+//! SASL DIGEST-MD5 (RFC 2831), the only password mechanism of ZooKeeper's clients.
 //!
 //! The client sends an empty token and gets a challenge. It then sends a hash of its password and both
 //! nonces, and gets the server's proof. Only authentication is offered (`qop=auth`): TLS protects the
@@ -102,6 +102,20 @@ impl Challenge {
 }
 
 impl Response {
+    /// A client's answer to a challenge; `None` if that is malformed.
+    pub(crate) fn token(challenge: &[u8], user: &str, password: &str, entropy: [u8; 24]) -> Option<String> {
+        let (_, nonce) = parse(challenge)?.into_iter().find(|(name, _)| *name == b"nonce")?;
+        let (nonce, client_nonce) = (String::from_utf8(nonce).ok()?, hex(&entropy));
+        let quoted = user.replace('\\', r"\\").replace('"', r#"\""#);
+        let token = |hash: &str| {
+            format!(
+                r#"charset=utf-8,username="{quoted}",realm="{REALM}",nonce="{nonce}",nc={FIRST_USE},cnonce="{client_nonce}",digest-uri="{URI}",qop=auth,response="{hash}""#
+            )
+        };
+        let fields = Challenge { nonce: nonce.clone() }.response(token("").as_bytes()).ok()?;
+        Some(token(&fields.hash_for(user.as_bytes(), password.as_bytes(), "AUTHENTICATE")))
+    }
+
     /// The name that the client claims.
     pub(crate) fn user(&self) -> &str {
         &self.user

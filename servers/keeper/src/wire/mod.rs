@@ -79,4 +79,6 @@ pub mod op {
     pub const WHO_AM_I: i32 = 107;
     pub const CLOSE_SESSION: i32 = -11;
     pub const ERROR: i32 = -1;
+    /// An extension of keeperd, far from the numbers of ZooKeeper.
+    pub(crate) const BACKUP: i32 = 0x6b62_0001;
 }

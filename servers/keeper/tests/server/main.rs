@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod backup;
 mod bad_input;
 mod durability;
 mod ensemble;

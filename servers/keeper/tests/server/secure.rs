@@ -16,21 +16,21 @@ use tokio::net::TcpStream;
 use crate::raw::{Client, connect_request, create_request, read_to_end};
 use crate::{config, start};
 
-const PASSWORD: &str = "correct horse battery";
+pub(crate) const PASSWORD: &str = "correct horse battery";
 const NO_AUTH: i32 = -102;
 const AUTH_FAILED: i32 = -115;
 const LOGIN_REQUIRED: i32 = -124;
 
 /// A server with the certificates of `certs`, and the users `ann`, `bob` and `admin`.
-struct Secured {
-    dir: TempDir,
+pub(crate) struct Secured {
+    pub(crate) dir: TempDir,
     folders: certs::LocalFolders,
     security: Security,
-    server: Server,
+    pub(crate) server: Server,
 }
 
 impl Secured {
-    async fn start(mode: Mode, adjust: impl FnOnce(Config) -> Config) -> Self {
+    pub(crate) async fn start(mode: Mode, adjust: impl FnOnce(Config) -> Config) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let folders = certs::ensure_local(dir.path().join("certs")).expect("certificates");
         let users = write_users(dir.path(), &[("ann", PASSWORD), ("bob", PASSWORD), ("admin", PASSWORD)]);
@@ -65,14 +65,14 @@ impl Secured {
         Client::over(stream.expect("a handshake"), 0, &[0; 16]).await
     }
 
-    async fn user(&self, name: &str) -> Client<Stream> {
+    pub(crate) async fn user(&self, name: &str) -> Client<Stream> {
         let mut client = self.client(None).await;
         assert_eq!(log_in(&mut client, name, PASSWORD).await, Ok(()));
         client
     }
 
     /// Stops the server, and returns the audit log.
-    async fn stop(self) -> String {
+    pub(crate) async fn stop(self) -> String {
         self.server.stop().await.expect("stopped");
         self.security.flush();
         let audit = fs::read_to_string(self.dir.path().join("audit.log")).expect("an audit log");

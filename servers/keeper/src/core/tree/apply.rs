@@ -107,20 +107,8 @@ impl Tree {
             self.idle_containers.remove(parent_path);
         }
         let (path_of_parent, parent_acl) = (Arc::clone(parent_key), Arc::clone(&parent.acl));
-        let node = Node {
-            data,
-            acl: self.intern(acl),
-            children: before.as_ref().map_or_else(Children::none, |before| before.children.clone()),
-            owner,
-            czxid: at.zxid,
-            mzxid: at.zxid,
-            pzxid: at.zxid,
-            ctime: at.time_ms,
-            mtime: at.time_ms,
-            version: 0,
-            aversion: 0,
-            creations: 0,
-        };
+        let children = before.as_ref().map_or_else(Children::none, |before| before.children.clone());
+        let node = Node { children, ..Node::new(data, self.intern(acl), owner, at.zxid, at.time_ms) };
         let (stat, bytes, node_acl) = (node.stat(), node.data_len(), Arc::clone(&node.acl));
         if let Some(before) = &before {
             self.unindex(&key, before);

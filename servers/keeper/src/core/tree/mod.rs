@@ -11,6 +11,7 @@ mod node;
 mod quota;
 mod snapshot;
 mod sums;
+mod transfer;
 
 #[cfg(test)]
 pub(crate) mod fuzz;
@@ -26,6 +27,7 @@ use imbl::{OrdMap, OrdSet};
 
 pub use node::{Names, Node};
 pub use snapshot::DecodeError;
+pub(crate) use transfer::Export;
 
 use self::sums::{Sum, Sums};
 use crate::core::txn::Owner;
@@ -105,20 +107,8 @@ impl Tree {
         } else {
             (Acl::open(), 0)
         };
-        let node = Node {
-            data: Some(Bytes::new()),
-            acl: self.intern(&acl.into()),
-            children: node::Children::none(),
-            owner: Owner::Nobody,
-            czxid: 0,
-            mzxid: 0,
-            pzxid: 0,
-            ctime: 0,
-            mtime: 0,
-            version: 0,
-            aversion,
-            creations: 0,
-        };
+        let node =
+            Node { aversion, ..Node::new(Some(Bytes::new()), self.intern(&acl.into()), Owner::Nobody, 0, 0) };
         let key: Arc<str> = Arc::from(path);
         if let Some(parent) = path::parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
             Arc::make_mut(parent).children.insert(Arc::clone(&key));

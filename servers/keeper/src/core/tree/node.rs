@@ -16,22 +16,46 @@ const MAX_LISTED_CHILDREN: usize = 32;
 /// A znode, without its path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
-    pub(super) data: Option<Bytes>,
+    pub(crate) data: Option<Bytes>,
     /// Shared with all znodes that have an equal one.
-    pub(super) acl: Arc<[Acl]>,
-    pub(super) children: Children,
-    pub(super) owner: Owner,
-    pub(super) czxid: i64,
-    pub(super) mzxid: i64,
-    pub(super) pzxid: i64,
-    pub(super) ctime: i64,
-    pub(super) mtime: i64,
-    pub(super) version: i32,
-    pub(super) aversion: i32,
-    pub(super) creations: i32,
+    pub(crate) acl: Arc<[Acl]>,
+    pub(crate) children: Children,
+    pub(crate) owner: Owner,
+    pub(crate) czxid: i64,
+    pub(crate) mzxid: i64,
+    pub(crate) pzxid: i64,
+    pub(crate) ctime: i64,
+    pub(crate) mtime: i64,
+    pub(crate) version: i32,
+    pub(crate) aversion: i32,
+    pub(crate) creations: i32,
 }
 
 impl Node {
+    /// A znode as this transaction creates it.
+    pub(crate) const fn new(
+        data: Option<Bytes>,
+        acl: Arc<[Acl]>,
+        owner: Owner,
+        zxid: i64,
+        time_ms: i64,
+    ) -> Self {
+        Self {
+            data,
+            acl,
+            children: Children::none(),
+            owner,
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: time_ms,
+            mtime: time_ms,
+            version: 0,
+            aversion: 0,
+            creations: 0,
+        }
+    }
+
     /// Its data. Null is not the same as empty.
     #[must_use]
     pub const fn data(&self) -> Option<&Bytes> {
@@ -118,7 +142,7 @@ impl Node {
 /// Most znodes have few children or none, and a plain list takes the least memory for them. But a long list
 /// would be copied as a whole when one child changes during a snapshot. So it is a persistent set instead.
 #[derive(Clone, Debug)]
-pub(super) enum Children {
+pub(crate) enum Children {
     Few(Vec<Arc<str>>),
     Many(OrdSet<Arc<str>>),
 }

@@ -41,6 +41,16 @@ impl Tree {
     /// # Errors
     /// `out` fails.
     pub fn encode(&self, out: &mut impl Write) -> io::Result<()> {
+        let (acls, mut record) = (self.encode_head(out)?, Vec::new());
+        for (path, node) in &self.nodes {
+            put_node(&mut record, path, node, &acls);
+            flush(&mut record, out)?;
+        }
+        Ok(())
+    }
+
+    /// Writes everything before the first znode. Returns the ACLs, to which znodes refer by position.
+    pub(super) fn encode_head(&self, out: &mut impl Write) -> io::Result<Vec<Arc<[Acl]>>> {
         let mut record = vec![VERSION];
         put_signed(&mut record, self.last_zxid);
         put_length(&mut record, self.sessions.len());
@@ -50,7 +60,7 @@ impl Tree {
             record.extend_from_slice(&session.password);
             flush(&mut record, out)?;
         }
-        let acls: Vec<&Arc<[Acl]>> = self.acls.keys().collect();
+        let acls: Vec<Arc<[Acl]>> = self.acls.keys().cloned().collect();
         put_length(&mut record, acls.len());
         for acl in &acls {
             put_length(&mut record, acl.len());
@@ -62,13 +72,7 @@ impl Tree {
             flush(&mut record, out)?;
         }
         put_length(&mut record, self.nodes.len());
-        for (path, node) in &self.nodes {
-            put_bytes(&mut record, path.as_bytes());
-            let acl = acls.binary_search(&&node.acl).expect("every ACL in use is interned");
-            put_node(&mut record, node, acl);
-            flush(&mut record, out)?;
-        }
-        flush(&mut record, out)
+        flush(&mut record, out).map(|()| acls)
     }
 
     /// Reads a tree, and not a byte more, in many small reads, so `input` should be buffered.
@@ -119,7 +123,7 @@ impl Tree {
     }
 
     /// Adds a znode, whose parent exists already.
-    fn load(&mut self, path: &Arc<str>, mut node: Node) -> Result<(), DecodeError> {
+    pub(super) fn load(&mut self, path: &Arc<str>, mut node: Node) -> Result<(), DecodeError> {
         if let Some(parent) = path::parent(path) {
             let parent = self.nodes.get_mut(parent).ok_or(DecodeError::Damaged("a znode has no parent"))?;
             Arc::make_mut(parent).children.insert(Arc::clone(path));
@@ -130,7 +134,7 @@ impl Tree {
     }
 
     /// Checks and completes the tree when all znodes exist.
-    fn finish(&mut self) -> Result<(), DecodeError> {
+    pub(super) fn finish(&mut self) -> Result<(), DecodeError> {
         if ![path::ROOT, path::SYSTEM, path::QUOTA, path::CONFIG]
             .iter()
             .all(|path| self.nodes.contains_key(*path))
@@ -172,7 +176,8 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn put_node(out: &mut Vec<u8>, node: &Node, acl: usize) {
+pub(super) fn put_node(out: &mut Vec<u8>, path: &str, node: &Node, acls: &[Arc<[Acl]>]) {
+    put_bytes(out, path.as_bytes());
     match node.owner {
         Owner::Nobody => out.push(0),
         Owner::Session(session) => {
@@ -192,7 +197,7 @@ fn put_node(out: &mut Vec<u8>, node: &Node, acl: usize) {
             put_bytes(out, data);
         }
     }
-    put_length(out, acl);
+    put_length(out, acls.binary_search(&node.acl).expect("every ACL in use is interned"));
     for number in [node.czxid, node.mzxid, node.pzxid, node.ctime, node.mtime] {
         put_signed(out, number);
     }

@@ -1,0 +1,213 @@
+//! Imports of directories that are intact, torn, or damaged.
+
+pub(super) mod writer;
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use self::writer::{History, PADDING, compressed, encoded, jute, log_of, sealed};
+use super::error::Problem;
+use super::snapshot::Compression;
+use super::*;
+use crate::core::txn::{Change, Txn};
+
+pub(super) const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Compression::Snappy];
+
+struct ZooKeeper {
+    source: Source,
+    _directory: TempDir,
+}
+
+impl ZooKeeper {
+    fn with(files: &[(&str, &[u8])]) -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let checks = Checks { compares_digest: true, requires_log: true };
+        let source = Source { data_dir: directory.path().into(), log_dir: directory.path().into(), checks };
+        let made = Self { source, _directory: directory };
+        fs::create_dir(made.path("")).expect("created");
+        files.iter().for_each(|(name, bytes)| made.write(name, bytes));
+        made
+    }
+
+    fn of(history: &History) -> Self {
+        Self::with(&[("snapshot.0", &history.snapshot(0, 0)), ("log.1", &log_of(&history.txns))])
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.source.data_dir.join(files::FOLDER).join(name)
+    }
+
+    /// Some file systems sync a file that is overwritten, so it is removed first.
+    fn write(&self, name: &str, bytes: &[u8]) {
+        let _ = fs::remove_file(self.path(name));
+        fs::write(self.path(name), bytes).expect("written");
+    }
+
+    fn recover(&self) -> Result<Option<Recovered>, ImportError> {
+        recover::recover(&Files::list(&self.source)?, self.source.checks)
+    }
+
+    #[track_caller]
+    fn tree(&self) -> Tree {
+        self.recover().expect("accepted").expect("it has data").tree
+    }
+
+    #[track_caller]
+    fn assert_refused(&self, words: &str) {
+        let error = self.recover().expect_err("refused").to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn a_fuzzy_snapshot_and_its_log_give_the_exact_tree() {
+    for seed in 0..300 {
+        let history = History::random(seed as u64, 70);
+        let name = ["snapshot.20", "snapshot.20.gz", "snapshot.20.snappy"][seed % 3];
+        let snapshot = compressed(&history.snapshot(0x20, seed % 7), COMPRESSIONS[seed % 3]);
+        let (older, newer) = (log_of(&history.txns[0x10..0x22]), log_of(&history.txns[0x22..]));
+        let tree = ZooKeeper::with(&[(name, &snapshot), ("log.11", &older), ("log.23", &newer)]).tree();
+        tree.check_invariants();
+        assert_eq!(tree, history.trees[70], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_torn_last_record_is_dropped_but_a_cut_one_is_refused() {
+    let history = History::random(1, 9);
+    let (zookeeper, log) = (ZooKeeper::of(&history), log_of(&history.txns));
+    let start = log_of(&history.txns[..8]).len() - PADDING;
+    for end in start..log.len() - PADDING {
+        zookeeper.write("log.1", &[&log[..end], &[0; PADDING]].concat());
+        assert_eq!(zookeeper.tree(), history.trees[8], "torn at {end}");
+        if log[start..end].iter().any(|byte| *byte != 0) {
+            zookeeper.write("log.1", &log[..end]);
+            zookeeper.assert_refused("log.1 is truncated");
+        }
+    }
+}
+
+#[test]
+fn every_flipped_bit_of_a_record_is_refused() {
+    let history = History::random(2, 4);
+    let (zookeeper, log) = (ZooKeeper::of(&history), log_of(&history.txns));
+    for bit in 16 * 8..(log.len() - PADDING) * 8 {
+        let mut damaged = log.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        zookeeper.write("log.1", &damaged);
+        zookeeper.assert_refused("log.1 is ");
+    }
+}
+
+#[test]
+fn every_prefix_of_a_snapshot_is_unfinished_and_every_changed_byte_is_noticed() {
+    let plain = History::random(3, 20).snapshot(20, 0);
+    for compression in COMPRESSIONS {
+        let bytes = compressed(&plain, compression);
+        for end in 0..bytes.len() {
+            let read = snapshot::read(&bytes[..end], compression);
+            assert!(matches!(read, Err(Problem::Truncated)), "{compression:?} to {end}: {read:?}");
+        }
+    }
+    for at in 0..plain.len() {
+        let mut damaged = plain.clone();
+        damaged[at] ^= 4;
+        assert!(snapshot::read(&damaged[..], Compression::None).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn an_unfinished_snapshot_is_skipped_only_if_the_log_replaces_it() {
+    let history = History::random(4, 20);
+    let zookeeper = ZooKeeper::of(&history);
+    zookeeper.write("snapshot.9", &history.snapshot(9, 0)[..100]);
+    assert_eq!(zookeeper.tree(), history.trees[20]);
+    zookeeper.write("log.1", &log_of(&history.txns[..8]));
+    zookeeper.assert_refused("snapshot.9 needs the log up to zxid 0x9");
+}
+
+#[test]
+fn missing_files_are_refused() {
+    let history = History::random(5, 60);
+    let (first, start) = (history.snapshot(0, 0), log_of(&history.txns[..4]));
+    ZooKeeper::with(&[("snapshot.0", &first), ("log.1", &start), ("log.6", &log_of(&history.txns[5..]))])
+        .assert_refused("log.6 continues with zxid 0x6, but the data before it ends at 0x4");
+    ZooKeeper::with(&[("snapshot.4", &history.snapshot(4, 20)), ("log.1", &start)])
+        .assert_refused("snapshot.4 needs the log");
+    ZooKeeper::with(&[("log.1", &start)]).assert_refused("version-2 has no snapshot");
+    let mut bare = ZooKeeper::with(&[("snapshot.9", &history.snapshot(9, 0))]);
+    bare.assert_refused("version-2 has no transaction log");
+    bare.source.checks.requires_log = false;
+    assert_eq!(bare.tree(), history.trees[9]);
+    let never_joined = ZooKeeper::with(&[("snapshot.0", &first), ("currentEpoch", b"0")]);
+    assert!(never_joined.recover().expect("accepted").is_none());
+}
+
+#[test]
+fn unknown_versions_and_wrong_digests_are_refused() {
+    let history = History::random(6, 9);
+    for name in ["snapshot.0", "log.1"] {
+        let zookeeper = ZooKeeper::of(&history);
+        let mut bytes = fs::read(zookeeper.path(name)).expect("read");
+        bytes[7] = 3;
+        zookeeper.write(name, &bytes);
+        zookeeper.assert_refused(&format!("{name} has the unknown format version 3"));
+    }
+    let mut zookeeper = ZooKeeper::of(&history);
+    for (version, words) in [(2, "a digest at zxid 0x9"), (3, "the unknown digest version 3")] {
+        let digest = jute(|out| _ = out.long(9).int(version).long(1));
+        zookeeper.write("snapshot.9", &sealed([history.snapshot(9, 0), digest].concat()));
+        zookeeper.assert_refused(&format!("snapshot.9 has {words}"));
+    }
+    zookeeper.source.checks.compares_digest = false;
+    assert_eq!(zookeeper.tree(), history.trees[9]);
+}
+
+#[test]
+fn the_current_epoch_ranks_a_server_and_new_zxids_follow_the_accepted_one() {
+    let history = History::random(7, 3);
+    let zookeeper = ZooKeeper::of(&history);
+    zookeeper.write("log.200000001", &log_of(&[Txn { zxid: 0x2_0000_0001, ..history.txns[0].clone() }]));
+    zookeeper.write("currentEpoch", b"4");
+    zookeeper.write("acceptedEpoch", b"6");
+    let Recovered { tree, epoch, zxid } = zookeeper.recover().expect("accepted").expect("it has data");
+    assert_eq!((epoch, zxid, tree.last_zxid()), (4, 0x2_0000_0001, 7 << 32));
+}
+
+#[test]
+fn the_close_of_a_session_may_have_paths_and_a_digest() {
+    let close =
+        |ephemerals| Txn { zxid: 5, session: 1, time_ms: 0, change: Change::CloseSession { ephemerals } };
+    // This list is as long as a digest.
+    let listed = close(vec!["/abc".into()]);
+    let bytes = encoded(&listed);
+    for (bytes, expected) in [(&bytes[..], listed), (&bytes[..32], close(Vec::new()))] {
+        assert_eq!(txn::decode(bytes).expect("decoded"), (expected.clone(), None));
+        let (txn, digest) = txn::decode(&jute(|out| _ = out.raw(bytes).int(2).long(9))).expect("decoded");
+        assert_eq!((txn, digest.map(|digest| digest.sum)), (expected, Some(9)));
+    }
+}
+
+#[tokio::test]
+async fn the_import_is_repeated_until_the_keeper_has_served_and_later_changes_are_refused() {
+    let history = History::random(8, 9);
+    let zookeeper = ZooKeeper::of(&history);
+    let Source { data_dir, log_dir, .. } = &zookeeper.source;
+    let config = Config { port: 0, ..Config::new(own_directory(data_dir, log_dir).expect("taken over")) };
+    let prepare = || prepare(&zookeeper.source, &config);
+    let writer = fs::File::options().append(true).open(zookeeper.path("log.1")).expect("opened");
+    assert!(matches!(prepare(), Err(ImportError::Running { .. })));
+    drop(writer);
+    for length in [5, 8] {
+        zookeeper.write("log.1", &log_of(&history.txns[..length]));
+        prepare().expect("imported");
+    }
+    crate::server::Server::start(config.clone()).await.expect("started").stop().await.expect("stopped");
+    prepare().expect("nothing has changed");
+    zookeeper.write("log.1", &log_of(&history.txns));
+    assert!(matches!(prepare(), Err(ImportError::Diverged { path, .. }) if path.ends_with("log.1")));
+    fs::remove_dir_all(zookeeper.path("")).expect("removed");
+    prepare().expect("the files of ZooKeeper may be deleted");
+    assert_eq!(own_directory(data_dir, log_dir), Some(config.data_dir));
+}
