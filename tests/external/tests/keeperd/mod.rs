@@ -5,4 +5,5 @@ mod bad_requests;
 mod clients;
 mod compatibility;
 mod differential;
+mod moving;
 mod servers;

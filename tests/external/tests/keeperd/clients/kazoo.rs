@@ -9,7 +9,7 @@ use crate::keeperd::servers::Server;
 use crate::python::python;
 
 /// The version that is tested.
-pub(super) const KAZOO: &str = "kazoo==2.11.0";
+pub(crate) const KAZOO: &str = "kazoo==2.11.0";
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/keeperd/clients/conformance.py");
 pub(super) const NEEDS: &str = "install python3 and python3-venv, and have PyPI within reach";
 

@@ -10,6 +10,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
+pub(super) use self::kazoo::KAZOO;
+
 /// Runs a command to completion and returns its output, which the error also includes. `needs` names what to
 /// install if it is missing.
 fn run(command: &mut Command, needs: &str) -> Result<String> {
