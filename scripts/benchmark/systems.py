@@ -286,6 +286,7 @@ class Etcd(Cluster):
 class ZooKeeper(Cluster):
     name = "zookeeper"
     base = 26300
+    java_options: Sequence[str] = ("-Xmx512m",)
 
     def start(self) -> None:
         java = "/usr/share/java"
@@ -309,7 +310,7 @@ class ZooKeeper(Cluster):
                 [str(home), *(f"{java}/{jar}.jar" for jar in ("zookeeper", "slf4j-log4j12", "log4j-1.2"))]
             )
             main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-            options = ["-Xmx512m", "-Dzookeeper.jmx.log4j.disable=true"]
+            options = [*self.java_options, "-Dzookeeper.jmx.log4j.disable=true"]
             self.run(str(port), ["java", *options, "-cp", path, main, home / "zoo.cfg"])
         self.wait_for_ports()
         time.sleep(5)
