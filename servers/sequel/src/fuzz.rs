@@ -70,7 +70,11 @@ fn statement() {
                 assert!(sql.contains(statement) && !statement.is_empty());
                 let _ = kind(dialect, &Tokens::in_dialect(dialect, statement));
                 if let Ok(write) = write(dialect, statement, &catalog) {
-                    assert!(write.sql.len() <= 16 * statement.len() + 64);
+                    // The guard of a cast is the longest addition.
+                    assert!(
+                        write.sql.len()
+                            <= 16 * statement.len() + 256 * write.sql.matches("(CASE WHEN").count() + 64
+                    );
                 }
             }
         }

@@ -15,6 +15,7 @@ use super::{Event, Status, admission, roles};
 use crate::core::request::{Request, Work};
 use crate::core::turn::{Fill, Grant, OpenTurn};
 use crate::core::{Answer, Reply};
+use crate::storage::postgres::EXACT;
 use crate::wire::Message;
 
 /// How long a client waits for a faulty server before it is told to try another.
@@ -101,8 +102,18 @@ impl Orderer {
         result.map_err(|server| not_upgraded(what, &server))
     }
 
+    /// Removes the setting that an older server would ignore, while there is one.
+    async fn downgrade(&self, request: &mut Request) {
+        if let Some(at) = request.settings.iter().position(|(name, _)| name == EXACT)
+            && self.check_upgraded(EXACT).await.is_err()
+        {
+            request.settings.remove(at);
+        }
+    }
+
     /// Replicates a request, and returns its local result.
-    pub async fn order(&self, request: Request) -> Answer {
+    pub async fn order(&self, mut request: Request) -> Answer {
+        self.downgrade(&mut request).await;
         if let Err(refusal) = self.check_roles(&request).await {
             return refusal;
         }
@@ -130,7 +141,8 @@ impl Orderer {
     }
 
     /// Replicates the writes of a turn, and returns their local result.
-    pub(super) async fn fill(&self, turn: Turn, fill: Fill) -> Answer {
+    pub(super) async fn fill(&self, turn: Turn, mut fill: Fill) -> Answer {
+        self.downgrade(&mut fill.request).await;
         if let Err(refusal) = self.check_roles(&fill.request).await {
             return refusal;
         }

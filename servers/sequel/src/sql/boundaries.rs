@@ -1,7 +1,7 @@
 //! Rejects writes that reach beyond the application's tables: into a remote database, which would receive
 //! them from every server, or into the schema `sequel`, which is in the search path of every write.
 
-use super::{Catalog, SideEffects, Tokens, begins_with};
+use super::{Catalog, Reach, SideEffects, Tokens, begins_with};
 use crate::sql::Statement;
 use crate::wire::Message;
 
@@ -56,11 +56,6 @@ pub fn check_boundaries(
             return Err(Message::error("42P01", format!("relation \"{table}\" does not exist")));
         }
     }
-    let is_set =
-        |name: &&&str| effects.local_settings.contains(**name) || effects.session_settings.contains(**name);
-    if let Some(setting) = ENDS_SESSION.iter().find(is_set) {
-        return Err(ends_session(setting));
-    }
     if effects.waits_for_clock {
         let message =
             "a loop that waits for clock_timestamp() would never end: the clock is constant during a write";
@@ -68,6 +63,14 @@ pub fn check_boundaries(
             .hint("Bound the loop by a count, or repeat the write in the client."));
     }
     Ok(())
+}
+
+/// Checks the settings that a write may change.
+///
+/// # Errors
+/// One of them would end the applier's session.
+pub fn check_setters(reach: &Reach) -> Result<(), Message> {
+    ENDS_SESSION.iter().find(|name| reach.sets(name)).map_or(Ok(()), |name| Err(ends_session(name)))
 }
 
 pub(super) fn ends_session(setting: &str) -> Message {

@@ -6,12 +6,15 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Deserialize;
 
 use super::bodies::bodies;
 use super::boundaries::OWN_TABLES;
+use super::casts::Types;
 use super::effects::{Code, Effects, Verb};
+use super::reach::{Reach, Reaches, Source};
 use super::{LockSources, SideEffects, Tokens, begins_with, name};
 use crate::sql::Statement;
 
@@ -30,6 +33,10 @@ pub struct Catalog {
     settings: BTreeSet<String>,
     presets: Vec<String>,
     reserved_prefixes: Vec<String>,
+    reaches: Reaches,
+    pub(super) column_types: Types,
+    /// Whether definitions have changed since, and could not be read.
+    is_outdated: AtomicBool,
 }
 
 /// The result of `storage/postgres/catalog.sql`.
@@ -127,8 +134,7 @@ impl Catalog {
         // A write carries these even if they are empty, so that they exist on every server.
         let revealing = codes.clone().filter(|code| code.sees_history);
         presets.extend(revealing.flat_map(|code| code.effects.side.read_settings.iter().cloned()));
-        let settings =
-            codes.flat_map(|code| code.effects.side.read_settings.union(&code.effects.side.session_settings));
+        let settings = codes.flat_map(|code| &code.effects.side.read_settings);
         let settings = settings.chain(&presets).cloned().collect();
         let mut catalog =
             Self { locks, types, foreign, settings, presets, reserved_prefixes, ..Self::default() };
@@ -165,10 +171,48 @@ impl Catalog {
         self.hiding.iter().map(|name| format!("{name}()")).collect()
     }
 
-    /// Whether a statement calls such a function, so that it cannot be tried as a read.
+    /// Adds the result of `storage/postgres/sources.sql`.
+    ///
+    /// # Errors
+    ///
+    /// It is malformed.
+    pub fn with_sources(mut self, json: &str) -> serde_json::Result<Self> {
+        let (sources, column_types): (Vec<Source>, Types) = serde_json::from_str(json)?;
+        let reaches = Reaches::new(&sources, &self.hiding, &column_types);
+        self.settings.extend(reaches.settings().cloned());
+        Ok(Self { reaches, column_types, ..self })
+    }
+
+    /// Whether a statement that calls no function can have any reach.
     #[must_use]
-    pub fn hides_write(&self, tokens: &Tokens<'_>) -> bool {
-        (0..tokens.len()).any(|at| tokens.text(at + 1) == "(" && self.hiding.contains(&name(tokens.text(at))))
+    pub fn has_reaches(&self) -> bool {
+        !self.reaches.is_empty()
+    }
+
+    /// What a statement may do to its session. `new` has the definitions of its own transaction.
+    #[must_use]
+    pub fn reach(&self, tokens: &Tokens<'_>, new: &Reaches) -> Reach {
+        self.reaches.of(tokens, new)
+    }
+
+    /// Adds to `new` what a statement defines.
+    pub fn define(&self, sql: &str, new: &mut Reaches) {
+        if begins_with(sql, &["alter", "create"])
+            || begins_with(sql, &["do"]) && sql.to_ascii_lowercase().contains("create")
+        {
+            self.reaches.define(&Tokens::of(sql), &self.column_types, new);
+        }
+    }
+
+    /// Records that the database may have functions which this catalog lacks.
+    pub fn outdate(&self) {
+        self.is_outdated.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Self::outdate`] was called.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
     }
 
     /// Whether a statement calls a function that the database defines.

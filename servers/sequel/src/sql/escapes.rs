@@ -58,7 +58,7 @@ fn escape_character(tokens: &Tokens<'_>, at: usize) -> Option<(char, usize)> {
 }
 
 /// The value of the literal that begins at this token, and its last token. It continues after a line break.
-fn literal(sql: &str, tokens: &Tokens<'_>, at: usize) -> Option<(String, usize)> {
+pub(super) fn literal(sql: &str, tokens: &Tokens<'_>, at: usize) -> Option<(String, usize)> {
     let TokenKind::Literal { kind } = tokens.kind(at) else { return None };
     let prefix = match kind {
         LiteralKind::Str { terminated: true } => 0,
@@ -107,7 +107,7 @@ fn unicode(mut text: &str, escape: char) -> Option<String> {
 }
 
 /// Decodes the escapes of `E'…'`.
-fn backslashes(mut text: &str) -> Option<String> {
+pub(super) fn backslashes(mut text: &str) -> Option<String> {
     let mut bytes = Vec::new();
     while let Some((plain, rest)) = text.split_once('\\') {
         bytes.extend(plain.replace("''", "'").bytes());

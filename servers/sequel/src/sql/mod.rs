@@ -6,7 +6,10 @@
 
 mod bodies;
 mod boundaries;
+mod casts;
 mod catalog;
+mod clock_words;
+mod copy_data;
 mod counters;
 mod effects;
 mod escapes;
@@ -16,6 +19,8 @@ mod lexer;
 mod locks;
 mod loops;
 mod parameters;
+mod reach;
+mod setters;
 mod side_effects;
 mod statement;
 mod template;
@@ -29,8 +34,10 @@ use std::ops::Range;
 use squawk_lexer::TokenKind;
 
 pub use bodies::block_body;
-pub use boundaries::{boundary_checks, check_boundaries, check_escaped_quotes};
+pub use boundaries::{boundary_checks, check_boundaries, check_escaped_quotes, check_setters};
 pub use catalog::{Catalog, Definitions};
+pub use clock_words::{ClockWord, has_clock_word};
+pub use copy_data::CopyFormat;
 pub(crate) use counters::Counters;
 pub use counters::{COUNTERS, check_counters, unknown_counter};
 pub use effects::stores_rows;
@@ -39,12 +46,13 @@ pub use kind::{Kind, bypasses_read_only, kind};
 pub use locks::{LockSources, Locking, calls_unwrapped, parse_timeout, tag_without_rows, with_lock_wrappers};
 pub(crate) use parameters::FIRST_USER_OID;
 pub use parameters::pin_types;
-pub use side_effects::{COMPUTED, SideEffects, with_bound_setting_names};
+pub use reach::{Reach, Reaches};
+pub use setters::{COMPUTED, Setter};
+pub use side_effects::SideEffects;
 pub(crate) use statement::DEFAULT_SETTINGS;
 pub use statement::Statement;
 pub use template::{Template, name};
 pub use tokens::{Tokens, begins_with};
-pub use warnings::parameter_warning;
 pub use writes::{Write, needs_catalog, write};
 
 /// A SQL dialect.

@@ -30,6 +30,40 @@ const CLAUSES: &[&str] = &[
 
 const JOINS: &[&str] = &["cross", "full", "inner", "join", "left", "natural", "right"];
 
+/// Keywords of SQL and PL/pgSQL that an expression may follow.
+const BEFORE_EXPRESSION: &[&str] = &[
+    "all",
+    "and",
+    "asymmetric",
+    "between",
+    "by",
+    "case",
+    "default",
+    "distinct",
+    "else",
+    "elsif",
+    "from",
+    "having",
+    "ilike",
+    "in",
+    "like",
+    "not",
+    "on",
+    "or",
+    "return",
+    "returning",
+    "select",
+    "symmetric",
+    "then",
+    "to",
+    "using",
+    "when",
+    "where",
+];
+
+/// The longest list of `DISTINCT ON` that is recognized.
+const MAX_LIST_TOKENS: usize = 256;
+
 /// The parentheses around a keyword through which its name is followed.
 const MAX_DEPTH: usize = 8;
 
@@ -48,6 +82,31 @@ pub(super) fn is_time_keyword(tokens: &Tokens<'_>, at: usize) -> bool {
     type_of(tokens, at).is_some()
 }
 
+/// Whether this token may be the last of an expression, so that the next one does not begin another.
+pub(super) fn ends_expression(tokens: &Tokens<'_>, at: usize) -> bool {
+    match tokens.kind(at) {
+        TokenKind::CloseParen => {
+            let mut depth = 0;
+            let open = (0..=at).rev().take(MAX_LIST_TOKENS).find(|&at| {
+                depth += i32::from(tokens.text(at) == ")") - i32::from(tokens.text(at) == "(");
+                depth == 0
+            });
+            open.is_some_and(|open| !tokens.follows(open, &["on", "operator"]))
+        }
+        // Elsewhere, these are ordinary names.
+        TokenKind::Ident if tokens.is(at, "next") => !tokens.follows(at, &["return"]),
+        TokenKind::Ident if tokens.is_one_of(at, &["assert", "if", "perform", "while"]) => {
+            !tokens.begins_statement(at)
+        }
+        TokenKind::Ident => !tokens.is_one_of(at, BEFORE_EXPRESSION) || tokens.qualified(at) < at,
+        TokenKind::CloseBracket
+        | TokenKind::Literal { .. }
+        | TokenKind::PositionalParam { .. }
+        | TokenKind::QuotedIdent { .. } => true,
+        _ => false,
+    }
+}
+
 /// The ranges to replace, each with its new text.
 pub(super) fn edits(tokens: &Tokens<'_>) -> Vec<(Range<usize>, String)> {
     let (mut edits, mut outer, mut clause) = (Vec::new(), Vec::new(), Clause::Expression);
@@ -59,6 +118,11 @@ pub(super) fn edits(tokens: &Tokens<'_>) -> Vec<(Range<usize>, String)> {
             TokenKind::CloseParen | TokenKind::CloseBracket => clause = outer.pop().unwrap_or(clause),
             TokenKind::Semi => clause = Clause::Expression,
             TokenKind::Ident => match type_of(tokens, at) {
+                // A label needs no `AS`.
+                Some(_)
+                    if clause == Clause::Columns
+                        && ends_expression(tokens, at - 1)
+                        && (ends_item(tokens, at + 1) || tokens.is(at + 1, "from")) => {}
                 Some(kind) => {
                     let around =
                         outer.iter().rev().take(MAX_DEPTH).find(|clause| **clause != Clause::Expression);

@@ -12,7 +12,7 @@ use super::kind::LARGE_OBJECTS;
 use super::lexer::unambiguous;
 use super::locks::{calls_unwrapped, is_wrapper};
 use super::warnings::{Text, warning};
-use super::{Catalog, Dialect, SideEffects, Tokens, times, unescaped};
+use super::{Catalog, Dialect, SideEffects, Tokens, casts, clock_words, times, unescaped};
 use crate::wire::Message;
 
 /// A statement that every database executes identically.
@@ -162,7 +162,11 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             Ok(()) => found = found.or_else(|| warning(&inner, catalog, kind)),
         }
     }
-    Ok(Write { sql: rewritten(sql, &tokens, 0), warning: found, effects: catalog.side_effects(&tokens) })
+    Ok(Write {
+        sql: rewritten(sql, &tokens, None, catalog, 0),
+        warning: found,
+        effects: catalog.side_effects(&tokens),
+    })
 }
 
 /// SQLite's authorizer is not told the new name of a table.
@@ -263,6 +267,7 @@ fn check(tokens: &Tokens<'_>) -> Result<(), Message> {
             && tokens.kind(at + 1) == TokenKind::Dot
             && !is_wrapper(tokens, at + 2)
             && !tokens.is_named(at + 2, REQUEST_FUNCTIONS)
+            && !tokens.is_named(at + 2, &["set_config"])
             && !tokens.is_named(at + 2, SESSION_FUNCTIONS);
         if is_inside || tokens.is(at, "schema") && is_own(at + 1) {
             return Err(Message::error("42501", "the schema sequel belongs to sequeld")
@@ -278,18 +283,26 @@ fn is_routine(tokens: &Tokens<'_>) -> bool {
 
 /// The statement with the time and the identifiers of the request, and with guarded exception handlers.
 /// Functions are named with their schema, because a later `search_path` may not have it.
-fn rewritten(sql: &str, tokens: &Tokens<'_>, depth: usize) -> String {
-    let mut edits = times::edits(tokens);
+fn rewritten(
+    sql: &str,
+    tokens: &Tokens<'_>,
+    definition: Option<&Tokens<'_>>,
+    catalog: &Catalog,
+    depth: usize,
+) -> String {
+    let mut edits = casts::guards(sql, tokens, definition, &catalog.column_types);
+    edits.extend(times::edits(tokens));
+    edits.extend(clock_words::plain_literals(sql, tokens));
     edits.extend((0..tokens.len()).filter_map(|at| function_of_request(tokens, at, depth > 0)));
     for (at, body) in bodies(tokens).into_iter().filter(|_| depth < MAX_BODY_DEPTH) {
         let Some(body) = body else { continue };
         edits.push((
             tokens.range(at),
-            body.quoted(&rewritten(&body.text, &Tokens::of(&body.text), depth + 1)),
+            body.quoted(&rewritten(&body.text, &Tokens::of(&body.text), Some(tokens), catalog, depth + 1)),
         ));
     }
     if depth > 0 {
-        edits.extend(nested_definitions(sql, tokens, depth));
+        edits.extend(nested_definitions(sql, tokens, catalog, depth));
         let ends = unguarded(tokens).into_iter().map(|at| tokens.range(at).end);
         edits.extend(ends.map(|end| (end..end, RERAISE.to_owned())));
     }
@@ -297,7 +310,12 @@ fn rewritten(sql: &str, tokens: &Tokens<'_>, depth: usize) -> String {
 }
 
 /// The edits for the functions that a body creates, and for the blocks that it executes.
-fn nested_definitions(sql: &str, tokens: &Tokens<'_>, depth: usize) -> Vec<(Range<usize>, String)> {
+fn nested_definitions(
+    sql: &str,
+    tokens: &Tokens<'_>,
+    catalog: &Catalog,
+    depth: usize,
+) -> Vec<(Range<usize>, String)> {
     let (mut edits, mut first) = (Vec::new(), None);
     for at in 1..=tokens.len() {
         if first.is_none() && tokens.is_one_of(at, &["create", "do"]) && tokens.begins_statement(at) {
@@ -309,7 +327,7 @@ fn nested_definitions(sql: &str, tokens: &Tokens<'_>, depth: usize) -> Vec<(Rang
             let statement = unescaped(&sql[place.clone()]);
             let own = Tokens::of(&statement);
             if depth < MAX_BODY_DEPTH && !bodies(&own).is_empty() {
-                edits.push((place, rewritten(&statement, &own, depth + 1)));
+                edits.push((place, rewritten(&statement, &own, None, catalog, depth + 1)));
             }
         }
     }

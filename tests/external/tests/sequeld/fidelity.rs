@@ -125,11 +125,10 @@ fn settings_pass_between_a_session_and_its_writes() -> Result<()> {
         (&["SET app.who = 'ann'", "SET app.who = 'bob'; CALL act('ann')", "SHOW app.who"], "ann"),
         (&["DO $$BEGIN SET ROLE web; END$$", "SELECT current_user"], "web"),
         (&["DO $$BEGIN SET LOCAL ROLE web; END$$", "SELECT current_user"], "postgres"),
+        (&["INSERT INTO t VALUES (choose('who', 'ann'))", "SHOW app.who"], "ann"),
+        (&["SET LOCAL app.who = 'a'; CALL act('b')", "SHOW app.who"], "b"),
     ] {
         assert_eq!(value(&log, &log.client(&servers, 0)?, messages)?, expected, "{messages:?}");
-    }
-    for sql in ["INSERT INTO t VALUES (choose('who', 'ann'))", "SET LOCAL app.who = 'a'; CALL act('b')"] {
-        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
     }
     Ok(())
 }

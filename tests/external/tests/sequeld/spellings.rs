@@ -134,7 +134,7 @@ fn a_write_has_the_settings_of_its_session_however_they_were_set() -> Result<()>
     set("app.bound")?;
     assert_eq!(value(&log, &client, &["SHOW app.bound"])?, "x");
     assert_eq!(value(&log, &client, &[&note("current_setting('app.' || 'bound')")])?, "x");
-    assert_eq!(set("app.it's").expect_err("no plain name").code().map(|code| code.code()), Some("0A000"));
+    assert_eq!(set("app.it's").expect_err("no plain name").code().map(|code| code.code()), Some("42602"));
     Ok(())
 }
 

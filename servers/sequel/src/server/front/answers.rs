@@ -44,8 +44,8 @@ pub(super) fn repetition_failed(error: &Frame) -> Message {
 
 /// The error for a call that is neither ordered nor safe to try as a read.
 pub(super) fn hidden_write() -> Message {
-    Message::error("0A000", "this calls a function that catches all errors, so its write would be lost here")
-        .hint("Call it with autocommit, or create the function again through sequeld.")
+    Message::error("0A000", "this calls a function whose write or notification would be lost here")
+        .hint("Call it with autocommit. If it catches all errors, create it again through sequeld.")
 }
 
 /// The error for a write that its own message rolls back.

@@ -23,7 +23,7 @@ use super::startup::{self, Startup, StartupError, reject};
 use super::turns::TurnLimits;
 use crate::server::{Locks, Orderer};
 use crate::storage::postgres::{Budget, CatalogCache, Connected, LockMonitor};
-use crate::wire::Message;
+use crate::wire::{Body, Message};
 
 /// How long a client may take to log in.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,6 +94,8 @@ impl Front {
         };
         let _counted = self.security.count_connection(client.is_tls(), matches!(proof, Proof::Anonymous));
         let key = connected.greeting.iter().find(|frame| frame.tag() == b'K').cloned();
+        session.listener.process =
+            key.as_ref().and_then(|key| Body(key.body()).i32().ok()).unwrap_or_default();
         let registration = key.as_ref().map(|key| self.cancels.register(key.body(), session.rights));
         let cancelled = registration.as_ref().map(Registration::cancelled).unwrap_or_default();
         let revoked = async {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::answers::{interactive_write, rolled_back};
+use super::effects::Route;
 use super::handover::Handover;
 use super::statements::{Bound, PendingParse, Prepared, Statements};
 use crate::sql::{Dialect, Kind};
@@ -61,6 +62,9 @@ pub(super) struct Group {
     pub(super) described: Vec<Option<Arc<Prepared>>>,
     /// Whether it calls a function that hides its write from a read-only transaction, once that is known.
     pub(super) hides_write: Option<bool>,
+    pub(super) route: Route,
+    /// Whether it has passed a read barrier.
+    pub(super) is_synced: bool,
     /// Whether the session has fetched the current catalog for it.
     pub(super) has_catalog: bool,
     /// Whether the database was asked if its prepared statements still return the same columns.
@@ -92,6 +96,8 @@ impl Group {
             after: Vec::new(),
             described: Vec::new(),
             hides_write: None,
+            route: Route::Direct,
+            is_synced: false,
             has_catalog: false,
             is_revalidated: false,
             resets: Vec::new(),
@@ -203,12 +209,6 @@ impl Group {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
         let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
         self.open() == 0 && !self.needs_description && writes && !self.copies() && !self.copies_in()
-    }
-
-    /// Its statements that are classified as reads, and call functions.
-    pub(super) fn calls(&self) -> impl Iterator<Item = &Prepared> {
-        let statements = self.executed.iter().map(|bound| bound.statement.as_ref());
-        statements.filter(|statement| matches!(statement.kind, Kind::Read | Kind::Copy) && statement.may_set)
     }
 
     /// The error, if it cannot be one atomic request.

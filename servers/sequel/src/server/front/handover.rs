@@ -5,10 +5,11 @@
 
 use bytes::BytesMut;
 
-use super::settings::{is_propagated, sent_value};
+use super::settings::{is_on_demand, is_propagated, literal, sent_value, set_for_session};
 use crate::core::Reply;
-use crate::sql::{COMPUTED, SideEffects, Statement};
-use crate::wire::{Body, Frame, Message};
+use crate::sql::{Reach, Statement};
+use crate::storage::postgres::DEFINED;
+use crate::wire::{Body, Frame};
 
 /// The settings that a request may change.
 #[derive(Clone, Debug)]
@@ -17,49 +18,47 @@ pub(super) struct Handover {
     settings: Vec<(String, String)>,
     /// The index of the query among the statements of the request.
     index: usize,
+    /// Custom settings that the session lacks, and that are empty after a request which sets them locally.
+    locals: Vec<String>,
 }
 
 impl Handover {
     /// Appends the query to a request whose statements may change settings. `sent` holds the request's
     /// settings.
-    ///
-    /// # Errors
-    ///
-    /// The changed settings cannot be determined.
     pub(super) fn plan(
-        effects: &SideEffects,
+        reach: &Reach,
         sent: &[(String, String)],
         statements: &mut Vec<Statement>,
-    ) -> Result<Option<Self>, Message> {
-        let refusal = |message: String| {
-            Message::error("0A000", message).hint(
-                "Another session executes writes. Use SET LOCAL or set_config(…, true) there, or change \
-                 the setting in a message of its own.",
-            )
+    ) -> Option<Self> {
+        if reach.setters.is_empty() {
+            return None;
+        }
+        let defined = sent_value(sent, DEFINED);
+        let is_new = |name: &&str| {
+            is_on_demand(name) && name.contains('.') && defined.split(',').all(|own| own != *name)
         };
-        if effects.session_settings.contains(COMPUTED) {
-            let message = "a write cannot change settings of its session unless it names each, and its \
-                scope, literally";
-            return Err(refusal(message.to_owned()));
-        }
-        let mut names: Vec<&String> =
-            effects.session_settings.iter().filter(|name| is_propagated(name)).collect();
-        // Within the transaction, the value does not show its scope.
-        if let Some(name) = names.iter().find(|name| effects.local_settings.contains(**name)) {
-            return Err(refusal(format!(
-                "a write cannot set {name} both for its transaction and for its session"
-            )));
-        }
+        let locals: Vec<String> = reach.names(true).filter(is_new).map(ToOwned::to_owned).collect();
+        let kept = reach.names(false).filter(|name| !name.ends_with("transaction_read_only"));
+        let mut names: Vec<&str> = kept.chain(locals.iter().map(String::as_str)).collect();
         if names.is_empty() {
-            return Ok(None);
+            return None;
         }
         names.sort_by_key(|name| *name == "role");
-        let columns: Vec<String> =
-            names.iter().map(|name| format!("pg_catalog.current_setting('{name}', true)")).collect();
-        let settings = names.into_iter().map(|name| (name.clone(), sent_value(sent, name))).collect();
-        let index = statements.len();
-        statements.push(Statement { sql: format!("SELECT {}", columns.join(", ")), ..Statement::default() });
-        Ok(Some(Self { settings, index }))
+        let column = |name: &&str| {
+            let (value, key) =
+                (format!("pg_catalog.current_setting({}, true)", literal(name)), literal(name));
+            // The applier has its own values of the settings that a request does not carry.
+            let filter = "FROM pg_catalog.pg_settings WHERE source = 'session' AND name";
+            if is_propagated(name) { value } else { format!("(SELECT {value} {filter} = {key})") }
+        };
+        let query = format!("SELECT {}", Vec::from_iter(names.iter().map(column)).join(", "));
+        // Deferred triggers may change settings too.
+        statements.extend(
+            ["SET CONSTRAINTS ALL IMMEDIATE".to_owned(), query]
+                .map(|sql| Statement { sql, ..Statement::default() }),
+        );
+        let settings = names.into_iter().map(|name| (name.to_owned(), sent_value(sent, name))).collect();
+        Some(Self { settings, index: statements.len() - 1, locals })
     }
 
     /// The query that gives the session the new values. With `all`, it also sets those that have not changed.
@@ -69,8 +68,11 @@ impl Handover {
         let values = Body(row.body()).list(Body::value).ok()?;
         let call = |((name, before), value): (&(String, String), Option<&[u8]>)| {
             let value = String::from_utf8_lossy(value?);
-            let quoted = value.replace('\\', "\\\\").replace('\'', "''");
-            (all || value != *before).then(|| format!("pg_catalog.set_config('{name}', E'{quoted}', false)"))
+            if self.locals.contains(name) {
+                return (value != *before)
+                    .then(|| format!("pg_catalog.set_config({}, NULL, true)", literal(name)));
+            }
+            (all || value != *before).then(|| set_for_session(name, &value))
         };
         let calls: Vec<String> = self.settings.iter().zip(values).filter_map(call).collect();
         (!calls.is_empty()).then(|| format!("SELECT {}", calls.join(", ")))

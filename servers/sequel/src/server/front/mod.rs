@@ -8,11 +8,13 @@ mod cancels;
 mod connection;
 #[cfg(test)]
 mod driver_tests;
+mod effects;
 mod functions;
 #[cfg(test)]
 mod fuzz;
 mod group;
 mod handover;
+mod listener;
 mod locks;
 mod open;
 mod ordering;

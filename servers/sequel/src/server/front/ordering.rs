@@ -6,19 +6,20 @@ use std::sync::Arc;
 use bytes::BufMut;
 
 use super::answers::{self, is_notices, put_result, refusal};
+use super::effects::{ISOLATION, check_request};
 use super::group::{Group, Item, done, query};
 use super::handover::Handover;
 use super::resets;
 use super::rights::Action;
 use super::session::{Session, State};
-use super::settings::sent_value;
+use super::settings::{exact, sent_value};
 use super::statements::Bound;
 use crate::core::ownership::{LOGIN, belongs_to_other_login};
 use crate::core::request::{MAX_BATCH, Request, Work};
 use crate::core::{Answer, Reply};
 use crate::sql::{
-    Catalog, Dialect, Kind, SideEffects, Statement, Write, boundary_checks, check_boundaries, check_counters,
-    check_escaped_quotes, parameter_warning,
+    Catalog, Dialect, Kind, Reaches, SideEffects, Statement, Write, boundary_checks, check_boundaries,
+    check_counters, check_escaped_quotes,
 };
 use crate::wire::{Message, empty, frontend};
 
@@ -81,9 +82,8 @@ impl Session {
             || group.executed.iter().map(|bound| &bound.statement).filter(|own| own.kind == Kind::Setting);
         let has_reset = settings().any(|statement| resets::target(&statement.tokens()).is_some());
         if let Some(catalog) = self.catalog.as_ref().filter(|_| has_reset) {
-            for effects in settings().map(|statement| catalog.side_effects(&statement.tokens())) {
-                let names = effects.session_settings.union(&effects.local_settings);
-                names.for_each(|name| self.settings.learn(name, catalog));
+            for reach in settings().map(|statement| statement.reach(catalog, &Reaches::default())) {
+                reach.setters.iter().for_each(|setter| self.settings.learn(&setter.name, catalog));
             }
         }
         has_reset
@@ -120,13 +120,10 @@ impl Session {
 
     /// Handles the arrival of the current catalog.
     pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
-        let catalog = self.catalog.insert(catalog);
+        self.catalog = Some(Arc::clone(&catalog));
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Classifying(mut group) => {
-                let hides_write = catalog.has_hidden_writes()
-                    && !group.read_only(self.read_only.unwrap_or(self.settings.read_only))
-                    && group.calls().any(|statement| catalog.hides_write(&statement.executed_tokens()));
-                group.hides_write = Some(hides_write);
+                self.classify(&mut group, &catalog);
                 self.begin(group);
             }
             State::AwaitingCatalog(mut group) => {
@@ -176,12 +173,8 @@ impl Session {
         catalog: &Arc<Catalog>,
     ) -> Result<(Statement, SideEffects), Message> {
         let (statement, Write { warning, effects, .. }) = bound.order(catalog)?;
-        let is_refused = warning.is_some() && self.settings.is_strict();
-        // A parameter value is never rejected, since it may be arbitrary user input.
-        let of_value = parameter_warning(&statement.types, &statement.values)
-            .filter(|_| self.dialect == Dialect::Postgres);
-        if let Some(message) = warning.or_else(|| of_value.map(ToOwned::to_owned)) {
-            if is_refused {
+        if let Some(message) = warning {
+            if self.settings.is_strict() {
                 let hint = "If it is deterministic, send SET sequel.strict = off before it, in a message of its own.";
                 return Err(Message::error("0A000", message).hint(hint));
             }
@@ -193,8 +186,11 @@ impl Session {
     fn request(&mut self, group: &mut Group) -> Result<Request, Message> {
         let catalog = self.catalog.clone().unwrap_or_default();
         let (mut statements, mut effects) = self.checked(group, &catalog)?;
-        let settings = self.settings.non_default.clone().unwrap_or_default();
+        let mut settings = self.settings.non_default.clone().unwrap_or_default();
         if self.dialect == Dialect::Postgres {
+            let reach = group.reach(&catalog);
+            self.check_reach(&reach)?;
+            check_request(&reach, &statements)?;
             for (at, bound) in group.executed.iter().enumerate() {
                 if bound.statement.kind == Kind::Setting
                     && let Some(target) = resets::target(&bound.statement.tokens())
@@ -211,7 +207,12 @@ impl Session {
             check_boundaries(&effects, &statements, &catalog, &sent_value(&settings, "search_path"))?;
             let has_own_path = settings.iter().any(|(name, _)| name == "search_path");
             statements.extend(boundary_checks(&effects, &statements, &catalog, has_own_path));
-            group.handover = Handover::plan(&effects, &settings, &mut statements)?;
+            group.handover = Handover::plan(&reach, &settings, &mut statements);
+            statements.extend(
+                reach.may_notify().then(|| Statement { sql: ISOLATION.to_owned(), ..Statement::default() }),
+            );
+            group.define_settings(&catalog, &mut settings);
+            settings.extend(exact(&reach));
         }
         group.naming.iter().for_each(|bound| self.changes(bound));
         let mut request = Request { name: None, settings, work: Work::Statements(statements) };
@@ -261,9 +262,12 @@ impl Session {
                 }
                 other => self.fail(&group, &refusal(other).bytes()),
             },
-            State::Syncing(group) => match answer {
-                Answer::Reply(_) if self.may_step(&group) => self.step(group),
-                Answer::Reply(_) => self.relay(group),
+            State::Syncing(mut group) => match answer {
+                // The definitions may have changed before the barrier.
+                Answer::Reply(_) => {
+                    (group.is_synced, group.hides_write) = (true, None);
+                    self.begin(group);
+                }
                 other => self.fail(&group, &refusal(other).bytes()),
             },
             other => self.state = other,

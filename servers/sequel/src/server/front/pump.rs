@@ -347,6 +347,8 @@ async fn next(
                 }
                 session.on_unreadable(tag, error);
             }
+            // Without this `Flush`, the pipeline may be one request.
+            Ok(Some(message)) if message.tag() == b'H' && received.starts_with(b"S\0\0\0\x04") => {}
             other => return other.map_err(invalid),
         }
     }

@@ -124,6 +124,9 @@ impl Session {
                 self.read_only = None;
             }
         }
+        if message.tag() == b'A' {
+            return self.listener.forward(message, &mut self.to_client);
+        }
         if message.tag() == b'S' {
             self.on_parameter(message);
             return;
@@ -141,7 +144,7 @@ impl Session {
             }
             other => {
                 let is_expected = matches!(other, State::Closing(_) | State::Repeating(_));
-                if matches!(message.tag(), b'A' | b'N' | b'E') && !is_expected {
+                if matches!(message.tag(), b'N' | b'E') && !is_expected {
                     self.to_client.put_slice(message.bytes());
                 }
                 self.state = other;
@@ -172,10 +175,6 @@ impl Session {
     fn on_settings(&mut self, group: Group, error: Option<Frame>, message: &Frame) {
         let error = match message.tag() {
             b'E' => Some(message.clone()),
-            b'A' => {
-                self.to_client.put_slice(message.bytes());
-                error
-            }
             b'D' => {
                 self.settings.answer(message);
                 error
@@ -204,7 +203,6 @@ impl Session {
                 self.put_ready();
                 return;
             }
-            b'A' => self.to_client.put_slice(message.bytes()),
             _ if relay.writes => {}
             b'E' => {
                 // The database does not know the statements that it has not reached.

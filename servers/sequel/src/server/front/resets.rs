@@ -2,7 +2,7 @@
 //!
 //! The session that executes writes began with other values, and `RESET ALL` would clear the request's time.
 
-use super::settings::setting;
+use super::settings::{literal, setting};
 use crate::sql::Tokens;
 
 const ALL: &str = "all";
@@ -23,7 +23,6 @@ pub(super) fn target(tokens: &Tokens<'_>) -> Option<String> {
 pub(super) fn replacement(target: &str, values: &[(String, String)]) -> Option<String> {
     let is_reset =
         |name: &str| if target == ALL { name != "role" } else { name.eq_ignore_ascii_case(target) };
-    let literal = |text: &str| format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
     let reset = values.iter().filter(|(name, _)| is_reset(name));
     let rows: Vec<String> =
         reset.map(|(name, value)| format!("({}, {})", literal(name), literal(value))).collect();

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use super::answers::{hidden_write, interactive_write, malformed_message, warning};
+use super::effects::Route;
 use super::group::{End, Group, query};
+use super::listener::Listener;
 use super::locks::SessionLocks;
 use super::open::{Open, Steps};
 use super::relay::Relay;
@@ -19,8 +21,8 @@ use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
 use super::turns::Command;
 use crate::core::request::Request;
-use crate::sql::{Catalog, Dialect, Kind, transactions};
-use crate::wire::{Bind, Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
+use crate::sql::{Catalog, Dialect, Kind, begins_with, transactions};
+use crate::wire::{Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
 
 #[derive(Debug)]
 pub(super) struct Session {
@@ -30,6 +32,7 @@ pub(super) struct Session {
     denials: usize,
     pub(super) statements: Statements,
     pub(super) settings: Settings,
+    pub(super) listener: Listener,
     /// The catalog against which the last write was checked; `None` if the backend provides none.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
@@ -105,6 +108,7 @@ impl Session {
             denials: 0,
             statements: Statements::new(dialect),
             settings: Settings::default(),
+            listener: Listener::default(),
             catalog: None,
             transaction: b'I',
             read_only: None,
@@ -269,22 +273,25 @@ impl Session {
         }
     }
 
-    pub(super) fn begin(&mut self, group: Group) {
+    pub(super) fn begin(&mut self, mut group: Group) {
         let outside = self.transaction == b'I' && !self.skipping;
-        let may_hide_write = self.catalog.is_some() && !self.skipping && group.calls().next().is_some();
-        let read_only = || group.read_only(self.read_only.unwrap_or(self.settings.read_only));
         // During a turn, the catalog stays the same.
-        if (may_hide_write && !read_only() || self.may_lock(&group))
-            && group.hides_write.is_none()
+        if group.needs_classifying()
+            && !self.skipping
             && !self.open.has_turn()
+            && let Some(catalog) = self.catalog.clone()
         {
-            self.state = State::Classifying(group);
-            return;
+            if group.needs_catalog() {
+                self.state = State::Classifying(group);
+                return;
+            }
+            self.classify(&mut group, &catalog);
         }
+        let must_sync = outside && self.settings.reads == Reads::Synced && !group.is_synced;
         self.expect_locks(&group);
         if self.open.is_open() {
             self.step(group);
-        } else if outside && self.may_step(&group) && self.settings.reads == Reads::Synced {
+        } else if must_sync && self.may_step(&group) {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
         } else if outside && self.may_step(&group) {
@@ -314,7 +321,7 @@ impl Session {
             self.statements.mark_unprepared(&group.pending_parses);
             let error = self.denial(Action::Order).unwrap_or_else(hidden_write);
             self.fail(&group, &error.bytes());
-        } else if outside && self.settings.reads == Reads::Synced && group.depends_on_state() {
+        } else if must_sync && group.depends_on_state() {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
         } else {
@@ -324,7 +331,11 @@ impl Session {
 
     /// Whether a group begins a transaction in which this session may take a turn.
     pub(super) fn may_step(&self, group: &Group) -> bool {
-        self.settings.turn_limits.is_some() && (self.needs_steps(group) || self.locks_need_steps(group))
+        self.settings.turn_limits.is_some()
+            && (group.route != Route::Direct
+                || group.needs_block()
+                || self.needs_steps(group)
+                || self.locks_need_steps(group))
     }
 
     /// Sends a group to the local database.
@@ -350,22 +361,14 @@ impl Session {
     pub(super) fn changes(&mut self, bound: &Bound) {
         let is_setting = matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         if is_setting || bound.statement.may_set {
-            let bind = bound.bind.as_ref().and_then(|bind| Bind::read(bind.body()).ok());
-            self.settings.changed(
-                &bound.statement.executed_tokens(),
-                &bind.map(|bind| bind.values).unwrap_or_default(),
-            );
+            self.settings.apply(bound);
+            self.listener.is_listening |= begins_with(&bound.statement.sql, &["listen"]);
             if let Some(complaint) = self.settings.complaint.take() {
                 warning(complaint).put(&mut self.to_client);
             }
         }
-        if let Some(access_mode) = bound.statement.access_mode {
-            let place = if access_mode.of_session {
-                &mut self.settings.read_only
-            } else {
-                self.read_only.get_or_insert_default()
-            };
-            *place = access_mode.read_only;
+        if let Some(mode) = bound.statement.access_mode.filter(|mode| !mode.of_session) {
+            self.read_only = Some(mode.read_only);
         }
         self.statements.read_only = self.read_only.unwrap_or(self.settings.read_only);
         if is_setting && matches!(bound.statement.tag().as_str(), "DISCARD ALL" | "DEALLOCATE ALL") {

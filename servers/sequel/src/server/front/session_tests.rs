@@ -263,7 +263,7 @@ fn writes_carry_the_settings_of_their_session() {
     session.on_client(frames(&mut query).remove(0));
     let settings_query = frames(&mut session.to_database).remove(0);
     let sql = Body(settings_query.body()).text().expect("a text").to_owned();
-    assert!(sql.starts_with("SELECT coalesce(current_setting('TimeZone'"), "{sql}");
+    assert!(sql.starts_with("SELECT pg_catalog.current_setting(E'TimeZone'"), "{sql}");
     let mut row = BytesMut::new();
     wire::frame(&mut row, b'D', |out| {
         let values: Vec<&str> = std::iter::once("Asia/Tokyo")

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use super::access_mode::is_on;
 use super::open::is_repeatable;
+use super::statements::Bound;
 use super::turns::TurnLimits;
-use crate::sql::{Catalog, DEFAULT_SETTINGS, Tokens, name};
-use crate::storage::postgres::search_path;
-use crate::wire::{Body, Frame};
+use crate::sql::{Catalog, DEFAULT_SETTINGS, Reach, Tokens, name};
+use crate::storage::postgres::{DEFINED, EXACT, search_path};
+use crate::wire::{Bind, Body, Frame};
 
 /// Settings that affect results, and whose default depends on the installation. A write carries one if its
 /// session or a definition names it.
@@ -42,6 +43,16 @@ pub(super) enum Reads {
     Synced,
 }
 
+/// The settings that sequeld implements, and so has to roll back itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Own {
+    reads: Reads,
+    read_only: bool,
+    strict: Option<bool>,
+    is_repeatable: bool,
+    turn_limits: Option<TurnLimits>,
+}
+
 /// The client's settings.
 #[derive(Debug, Default)]
 pub(super) struct Settings {
@@ -57,6 +68,8 @@ pub(super) struct Settings {
     pub(super) strict_by_default: bool,
     /// Whether transactions keep one snapshot by default.
     pub(super) is_repeatable: bool,
+    /// Whether the client may expect `random()` to follow from its `setseed()`.
+    pub(super) is_seeded: bool,
     /// The time limits of the session's turns, now and after a `RESET`; `None` if it cannot take any.
     pub(super) turn_limits: Option<TurnLimits>,
     pub(super) default_turn_limits: Option<TurnLimits>,
@@ -95,8 +108,31 @@ impl Settings {
         self.default_turn_limits = self.turn_limits;
     }
 
+    pub(super) const fn own(&self) -> Own {
+        let Self { reads, read_only, strict, is_repeatable, turn_limits, .. } = *self;
+        Own { reads, read_only, strict, is_repeatable, turn_limits }
+    }
+
+    pub(super) const fn restore(&mut self, own: Own) {
+        (self.reads, self.read_only, self.strict) = (own.reads, own.read_only, own.strict);
+        (self.is_repeatable, self.turn_limits) = (own.is_repeatable, own.turn_limits);
+    }
+
+    /// The settings that a write may have to carry.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        DEFAULT_SETTINGS.iter().map(|(name, _)| *name).chain(self.custom.iter().map(String::as_str))
+    }
+
     /// Tracks a statement that may change settings.
-    pub(super) fn changed(&mut self, tokens: &Tokens<'_>, values: &[Option<&[u8]>]) {
+    pub(super) fn apply(&mut self, bound: &Bound) {
+        let bind = bound.bind.as_ref().and_then(|bind| Bind::read(bind.body()).ok());
+        self.changed(&bound.statement.executed_tokens(), &bind.map(|bind| bind.values).unwrap_or_default());
+        if let Some(mode) = bound.statement.access_mode.filter(|mode| mode.of_session) {
+            self.read_only = mode.read_only;
+        }
+    }
+
+    fn changed(&mut self, tokens: &Tokens<'_>, values: &[Option<&[u8]>]) {
         match tokens.text(0).to_ascii_lowercase().as_str() {
             "reset" | "discard" if tokens.is(1, "all") => {
                 (self.reads, self.read_only, self.strict) = self.initial;
@@ -139,6 +175,7 @@ impl Settings {
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
             "sequel.turn_timeout" => self.set_limit(&name, &value, |limits| &mut limits.total),
             "sequel.turn_idle_timeout" => self.set_limit(&name, &value, |limits| &mut limits.idle),
+            "seed" => self.is_seeded = true,
             "default_transaction_read_only" => self.read_only = is_on(&value),
             _ if name.starts_with("sequel.") => {}
             _ if (name.contains('.') || ON_DEMAND.contains(&name.as_str()))
@@ -197,11 +234,8 @@ impl Settings {
     /// The query for the settings that a write has to carry, now or after a `RESET`.
     pub(super) fn settings_query(&mut self, after_reset: bool) -> String {
         self.queries_reset_values = after_reset;
-        let names =
-            DEFAULT_SETTINGS.iter().map(|(name, _)| (*name).to_owned()).chain(self.custom.iter().cloned());
-        let asked: Vec<String> = names
-            .map(|name| format!("coalesce(current_setting('{}', true), '')", name.replace('\'', "''")))
-            .collect();
+        let asked: Vec<String> =
+            self.names().map(|name| format!("pg_catalog.current_setting({}, true)", literal(name))).collect();
         let query = format!("SELECT {}", asked.join(", "));
         if after_reset { format!("RESET ROLE; RESET ALL; {query}; ROLLBACK") } else { query }
     }
@@ -210,6 +244,8 @@ impl Settings {
     pub(super) fn answer(&mut self, row: &Frame) {
         let mut body = Body(row.body());
         let values = body.list(Body::value).unwrap_or_default();
+        let defined = self.names().zip(&values).filter(|(name, value)| name.contains('.') && value.is_some());
+        let defined = Vec::from_iter(defined.map(|(name, _)| name)).join(",");
         let values =
             values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()).into_owned());
         let default = DEFAULT_SETTINGS.iter().map(|&(name, default)| (name.to_owned(), default));
@@ -227,7 +263,8 @@ impl Settings {
         if self.queries_reset_values {
             self.reset_values = needed.collect();
         } else {
-            self.non_default = Some(needed.collect());
+            self.non_default =
+                Some(needed.chain((!defined.is_empty()).then(|| (DEFINED.to_owned(), defined))).collect());
         }
     }
 }
@@ -241,13 +278,31 @@ fn is_extension_setting(name: &str) -> bool {
     EXTENSION_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
-fn is_on_demand(name: &str) -> bool {
+/// Whether writes carry this setting once their session or a definition has named it.
+pub(super) fn is_on_demand(name: &str) -> bool {
     let is_part = |part: &str| {
         part.starts_with(|c: char| c.is_alphabetic() || c == '_')
             && part.chars().all(|c| c.is_alphanumeric() || c == '_')
     };
     ON_DEMAND.contains(&name)
         || name.contains('.') && !name.starts_with("sequel.") && name.split('.').all(is_part)
+}
+
+/// The setting that a write needs if it reads settings.
+pub(super) fn exact(reach: &Reach) -> Option<(String, String)> {
+    let untraced = reach.setters.iter().filter(|setter| setter.is_untraced);
+    (reach.reads_settings || reach.is_dynamic)
+        .then(|| (EXACT.to_owned(), untraced.fold("on".to_owned(), |list, setter| list + "," + &setter.name)))
+}
+
+/// A literal that PostgreSQL reads alike under all settings.
+pub(super) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+/// The call that gives a session this value.
+pub(super) fn set_for_session(name: &str, value: &str) -> String {
+    format!("pg_catalog.set_config({}, {}, false)", literal(name), literal(value))
 }
 
 /// The value of a setting at the start of a request that carries `sent`.
@@ -295,7 +350,8 @@ pub(super) fn with_own_functions(sql: &str) -> String {
 
 /// The value of a text in quotes, or of a token without them.
 pub(super) fn unquoted(text: &str) -> String {
-    let inner = text.strip_prefix('\'').and_then(|text| text.strip_suffix('\''));
+    let inner =
+        text.strip_prefix("E'").or_else(|| text.strip_prefix('\'')).and_then(|text| text.strip_suffix('\''));
     inner.map_or_else(|| text.to_owned(), |inner| inner.replace("''", "'"))
 }
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use bytes::BytesMut;
 
 use crate::sql::{
-    COMPUTED, Catalog, Dialect, Kind, Statement, Template, Tokens, Write, bypasses_read_only, kind, name,
-    needs_catalog, pin_types, split, unescaped, with_bound_setting_names, with_lock_wrappers, write,
+    Catalog, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, Write, bypasses_read_only,
+    has_clock_word, kind, name, needs_catalog, pin_types, split, unescaped, with_lock_wrappers, write,
 };
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frontend};
 
@@ -33,6 +33,7 @@ pub(super) struct Prepared {
     has_columns: AtomicBool,
     pub(super) kind: Kind,
     class: OnceLock<Class>,
+    has_clock_word: OnceLock<bool>,
     pub(super) copies_in: bool,
     pub(super) access_mode: Option<AccessMode>,
     /// Whether it calls a function that may change settings of the session.
@@ -47,6 +48,8 @@ pub(super) struct Prepared {
     filled: Option<String>,
     /// The rewritten text for the log, cached because prepared statements are reused.
     written: Mutex<Option<Written>>,
+    /// Likewise its reach, with the catalog that it follows from.
+    reach: Mutex<(Weak<Catalog>, Reach)>,
     /// The message that prepares it in the database.
     parse: Frame,
 }
@@ -107,6 +110,7 @@ impl Prepared {
             has_columns: AtomicBool::new(false),
             kind,
             class: OnceLock::new(),
+            has_clock_word: OnceLock::new(),
             original: None,
             copies_in: false,
             access_mode: None,
@@ -116,6 +120,7 @@ impl Prepared {
             defines: None,
             filled: None,
             written: Mutex::default(),
+            reach: Mutex::default(),
             parse,
         }
     }
@@ -145,6 +150,27 @@ impl Prepared {
         written.write.clone()
     }
 
+    /// Whether it is a query or a write.
+    pub(super) const fn accesses_tables(&self) -> bool {
+        matches!(self.kind, Kind::Read | Kind::Copy | Kind::Write)
+    }
+
+    /// What it may do to its session. `new` has the definitions of its own transaction.
+    pub(super) fn reach(&self, catalog: &Arc<Catalog>, new: &Reaches) -> Reach {
+        let mut known = self.reach.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.0.as_ptr() != Arc::as_ptr(catalog) || !new.is_empty() {
+            let source = if new.is_empty() { Arc::downgrade(catalog) } else { Weak::new() };
+            *known = (source, catalog.reach(&self.executed_tokens(), new));
+        }
+        let calls_unknown = catalog.is_outdated() && self.may_set && self.tokens().is(0, "select");
+        Reach { is_dynamic: known.1.is_dynamic || calls_unknown, ..known.1.clone() }
+    }
+
+    /// Whether it has a literal such as `'now'`.
+    pub(super) fn has_clock_word(&self) -> bool {
+        *self.has_clock_word.get_or_init(|| has_clock_word(self.filled.as_ref().unwrap_or(&self.sql)))
+    }
+
     /// Records a part of the description that is sent to the client.
     pub(super) fn on_description(&self, message: &Frame) {
         if message.tag() == b'T' {
@@ -156,7 +182,7 @@ impl Prepared {
 
     /// Whether it changes a setting for a transaction only.
     pub(super) fn is_local(&self) -> bool {
-        self.tokens().is(1, "local")
+        Tokens::in_dialect(self.dialect, self.original.as_ref().unwrap_or(&self.sql)).is(1, "local")
     }
 
     /// The setting of sequeld that it sets, if any.
@@ -200,8 +226,6 @@ impl Bound {
         let mut write = self.statement.write(catalog)?;
         if self.statement.kind == Kind::Setting {
             write.sql = with_own_functions(&write.sql);
-            // The session's local database repeats the statement.
-            write.effects.session_settings.clear();
         }
         let mut statement = Statement {
             sql: std::mem::take(&mut write.sql),
@@ -214,13 +238,6 @@ impl Bound {
             statement.formats = bind.formats;
             statement.values = bind.values.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect();
             statement.results = bind.results;
-        }
-        if write.effects.session_settings.contains(COMPUTED)
-            && let Some(sql) = with_bound_setting_names(&statement.sql, &statement.values)
-        {
-            let bound = catalog.side_effects(&Tokens::of(&sql));
-            write.effects.session_settings = bound.session_settings;
-            write.effects.local_settings = bound.local_settings;
         }
         let described = self.statement.described.get().map_or(&[][..], Vec::as_slice);
         pin_types(self.statement.dialect, &mut statement, described, catalog);

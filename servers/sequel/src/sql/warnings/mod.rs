@@ -14,16 +14,10 @@ mod tests;
 use squawk_lexer::TokenKind;
 
 use super::catalog::Catalog;
-use super::{Tokens, name};
+use super::{ClockWord, Tokens, name};
 use context::Context;
 pub(super) use context::Text;
 use level::Level;
-
-/// Strings that PostgreSQL resolves with its own clock when they are cast to a time.
-const TIME_LITERALS: &[&str] = &["now", "today", "tomorrow", "yesterday"];
-
-/// The types `date`, `time`, `timestamp`, `timestamptz` and `timetz`.
-const TIMES: &[u32] = &[1082, 1083, 1114, 1184, 1266];
 
 /// The prefixes of PostgreSQL's views that describe one server.
 const SERVER_VIEW_PREFIXES: &[&str] = &[
@@ -42,38 +36,6 @@ const MAX_DEPTH: usize = 10_000;
 
 const TIME_WARNING: &str =
     "a text such as 'now' is non-deterministic if it is cast to a time: write now() or CURRENT_DATE";
-
-/// The warning for the values of parameters. One whose type is not named may become a time.
-#[must_use]
-pub fn parameter_warning(types: &[u32], values: &[Option<Vec<u8>>]) -> Option<&'static str> {
-    let may_be_time = |at: usize| types.get(at).is_none_or(|kind| *kind == 0 || TIMES.contains(kind));
-    values
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| may_be_time(*at))
-        .find_map(|(_, value)| value_warning(value.as_ref()?))
-}
-
-/// A range has two values, as in `[now,)`.
-fn value_warning(value: &[u8]) -> Option<&'static str> {
-    match value {
-        [b'[' | b'(', bounds @ .., b']' | b')'] => {
-            bounds.splitn(2, |byte| *byte == b',').find_map(time_literal_warning)
-        }
-        _ => time_literal_warning(value),
-    }
-}
-
-/// A time of day may follow the token, as in `tomorrow 08:00`.
-fn time_literal_warning(value: &[u8]) -> Option<&'static str> {
-    let is_moment = |moment: &&str| {
-        value.trim_ascii().split_at_checked(moment.len()).is_some_and(|(word, rest)| {
-            word.eq_ignore_ascii_case(moment.as_bytes())
-                && rest.iter().all(|byte| b" :0123456789".contains(byte))
-        })
-    };
-    TIME_LITERALS.iter().any(is_moment).then_some(TIME_WARNING)
-}
 
 /// The warning for a statement, or for the body of a function.
 pub(super) fn warning(tokens: &Tokens<'_>, catalog: &Catalog, text: Text) -> Option<String> {
@@ -105,8 +67,10 @@ pub(super) fn warning(tokens: &Tokens<'_>, catalog: &Catalog, text: Text) -> Opt
             kind => {
                 level.note(&context, at);
                 match kind {
-                    TokenKind::Literal { .. } => {
-                        value_warning(tokens.text(at).trim_matches('\'').as_bytes()).map(ToOwned::to_owned)
+                    // The literals of a statement itself are pinned when it is executed.
+                    TokenKind::Literal { .. } if !matches!(text, Text::Statement) => {
+                        let words = ClockWord::in_value(tokens.text(at).trim_matches('\'').as_bytes());
+                        (!words.is_empty()).then(|| TIME_WARNING.to_owned())
                     }
                     _ if tokens.is_name(at) => name_warning(&context, at),
                     _ => None,

@@ -37,7 +37,6 @@ fn unordered_rows_cause_a_specific_warning() {
         ),
         ("INSERT INTO t SELECT sum(a) OVER (ORDER BY rank ROWS 2 PRECEDING) FROM u ORDER BY id", "ROWS"),
         ("UPDATE t SET a = (SELECT avg(sqrt(b)) FROM u)", "floating-point"),
-        ("UPDATE t SET valid = '[now,)' WHERE id = 7", "'now'"),
         ("WITH a AS (SELECT 1), b AS (SELECT x FROM u) INSERT INTO t SELECT x FROM b", "INSERT"),
         ("UPDATE t SET token = DEFAULT", "DEFAULT"),
         ("UPDATE t SET a = (SELECT jsonb_object_agg(a, b) FROM u)", "string_agg"),
@@ -45,7 +44,6 @@ fn unordered_rows_cause_a_specific_warning() {
         ("UPDATE t SET v = floor(random() * 6) WHERE a < 9", "random"),
         ("UPDATE t SET v = random() WHERE id = 9 OR a = 1", "random"),
         ("CREATE TABLE v AS SELECT a, gen_random_uuid() FROM t", "random"),
-        ("UPDATE t SET at = 'now' WHERE id = 7", "'now'"),
         ("UPDATE t SET a = u.a FROM u WHERE u.b = t.b", "UPDATE … FROM"),
         ("UPDATE t SET a = (SELECT string_agg(b, ',') FROM u)", "string_agg"),
         ("UPDATE t SET a = ARRAY(SELECT b FROM u)", "array_agg"),
@@ -59,13 +57,17 @@ fn unordered_rows_cause_a_specific_warning() {
 }
 
 #[test]
-fn a_parameter_may_be_a_time_literal_unless_it_is_text() {
-    let now = [None, Some(b"Now".to_vec())];
-    assert_eq!(parameter_warning(&[], &now), Some(TIME_WARNING));
-    assert_eq!(parameter_warning(&[25, 1184], &now), Some(TIME_WARNING));
-    assert_eq!(parameter_warning(&[1184, 25], &now), None);
-    assert_eq!(value_warning(b"tomorrow 08:00"), Some(TIME_WARNING));
-    assert_eq!(value_warning(b"today is fine"), None);
+fn a_clock_word_causes_a_warning_only_in_a_body() {
+    for (value, is_time) in
+        [("Now", true), ("[now,)", true), ("tomorrow 08:00", true), ("today is fine", false)]
+    {
+        let sql = format!("UPDATE t SET at = '{value}' WHERE id = 7");
+        let found = |text| warning(&Tokens::of(&sql), &Catalog::default(), text);
+        assert_eq!(
+            (found(Text::Body).as_deref(), found(Text::Statement)),
+            (is_time.then_some(TIME_WARNING), None)
+        );
+    }
 }
 
 #[test]

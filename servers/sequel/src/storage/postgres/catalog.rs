@@ -20,6 +20,7 @@ const QUERY: &str = concat!(
     include_str!("lock_sources.sql"),
     ")::jsonb)"
 );
+const SOURCES: &str = include_str!("sources.sql");
 
 /// The lifetime of a cached catalog. Definitions can also be changed in the database directly.
 const MAX_AGE: Duration = Duration::from_secs(60);
@@ -46,7 +47,7 @@ pub struct CatalogCache {
 #[derive(Debug)]
 struct Known {
     catalog: Arc<Catalog>,
-    /// Whether the catalog was ever read.
+    /// Whether the catalog was read at the last attempt.
     is_read: bool,
     redefinitions: u64,
     expires: Instant,
@@ -96,6 +97,8 @@ impl CatalogCache {
             Err(error) => {
                 tracing::warn!(%error, "cannot read the definitions; using the cached ones for warnings");
                 known.expires = Instant::now() + RETRY_AFTER;
+                known.is_read = false;
+                known.catalog.outdate();
             }
         }
         Arc::clone(&known.catalog)
@@ -143,7 +146,11 @@ impl CatalogCache {
 }
 
 pub(super) async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
-    let mut answers = link.query_values(&["SET search_path = pg_catalog", QUERY]).await?;
+    let mut answers = link.query_values(&["SET search_path = pg_catalog", QUERY, SOURCES]).await?;
+    let sources = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
     let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
-    serde_json::from_str(&json).map(Catalog::new).map_err(|error| DatabaseError::Refused(error.to_string()))
+    serde_json::from_str(&json)
+        .map(Catalog::new)
+        .and_then(|catalog| catalog.with_sources(&sources))
+        .map_err(|error| DatabaseError::Refused(error.to_string()))
 }

@@ -14,13 +14,35 @@ CREATE OR REPLACE FUNCTION sequel.transaction_timestamp() RETURNS timestamptz LA
 CREATE OR REPLACE FUNCTION sequel.timeofday() RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
     AS $$ SELECT to_char(sequel.clock_timestamp(), 'Dy Mon DD HH24:MI:SS.US YYYY TZ') $$;
 
--- A setting that a session has had once is empty afterwards, and otherwise null: in a request it is always the same.
+-- Whether a setting that is a list has this name.
+CREATE OR REPLACE FUNCTION sequel.lists(list text, name text) RETURNS boolean LANGUAGE sql STABLE PARALLEL SAFE
+    AS $$ SELECT (pg_catalog.lower(name) = ANY (pg_catalog.string_to_array(pg_catalog.current_setting(list, true), ','))) IS TRUE $$;
+
+-- A custom setting that a session has had once is empty afterwards, and otherwise missing. The applier has had those of all clients, so it
+-- answers from the request (session.rs). A request without sequel.exact gets the answers of the versions that do not know it.
+CREATE OR REPLACE FUNCTION sequel.empty_setting(name text, missing_ok boolean, older_answer text) RETURNS text LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$
+BEGIN
+    IF (name LIKE '%.%' AND pg_catalog.current_setting('sequel.time', true) <> '') IS NOT TRUE
+            OR pg_catalog.current_setting('sequel.write_path', true) <> '' THEN
+        RETURN pg_catalog.current_setting(name, missing_ok);
+    ELSIF coalesce(pg_catalog.current_setting('sequel.exact', true), '') = '' THEN
+        RETURN older_answer;
+    ELSIF sequel.lists('sequel.defined', name) OR NOT missing_ok AND sequel.lists('sequel.exact', name) THEN
+        RETURN '';
+    ELSIF NOT missing_ok THEN
+        RAISE undefined_object USING MESSAGE = pg_catalog.format('unrecognized configuration parameter "%s"', name);
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- A watched read does not see the path that sequel.watch() has given it.
+CREATE OR REPLACE FUNCTION sequel.nonempty_setting(name text) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE AS $$
+    SELECT CASE WHEN name = 'search_path' AND pg_catalog.current_setting(name, true) = nullif(pg_catalog.current_setting('sequel.watch_path', true), '')
+        THEN pg_catalog.current_setting('sequel.own_path', true) ELSE nullif(pg_catalog.current_setting(name, true), '') END $$;
 CREATE OR REPLACE FUNCTION sequel.current_setting(name text, missing_ok boolean) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT CASE WHEN name LIKE '%.%' AND pg_catalog.current_setting('sequel.time', true) <> ''
-        THEN nullif(pg_catalog.current_setting(name, true), '') ELSE pg_catalog.current_setting(name, missing_ok) END $$;
+    AS $$ SELECT coalesce(sequel.nonempty_setting(name), sequel.empty_setting(name, missing_ok, NULL)) $$;
 CREATE OR REPLACE FUNCTION sequel.current_setting(name text) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT CASE WHEN name LIKE '%.%' AND pg_catalog.current_setting('sequel.time', true) <> ''
-        THEN coalesce(pg_catalog.current_setting(name, true), '') ELSE pg_catalog.current_setting(name) END $$;
+    AS $$ SELECT coalesce(sequel.nonempty_setting(name), sequel.empty_setting(name, false, '')) $$;
 
 CREATE OR REPLACE FUNCTION sequel.age(timestamptz) RETURNS interval LANGUAGE sql STABLE PARALLEL SAFE
     AS $$ SELECT pg_catalog.age(sequel.now()::date::timestamptz, $1) $$;
@@ -52,11 +74,11 @@ BEGIN
     DISCARD SEQUENCES;
     RESET ALL;
     ignored := setseed(seed);
-    ignored := set_config('sequel.time', at, true);
-    ignored := set_config('application_name', '', true);
+    ignored := pg_catalog.set_config('sequel.time', at, true);
+    ignored := pg_catalog.set_config('application_name', '', true);
     IF names <> '{}' THEN
         FOR i IN 1 .. array_length(names, 1) LOOP
-            ignored := set_config(names[i], settings[i], true);
+            ignored := pg_catalog.set_config(names[i], settings[i], true);
         END LOOP;
     END IF;
 END $$;
@@ -103,9 +125,9 @@ DECLARE
     own text := pg_catalog.current_setting('role');
     reader text := sequel.role_for(sequence, 'SELECT');
 BEGIN
-    IF reader <> own THEN PERFORM set_config('role', reader, true); END IF;
+    IF reader <> own THEN PERFORM pg_catalog.set_config('role', reader, true); END IF;
     EXECUTE 'SELECT last_value, is_called FROM ' || sequence INTO at, is_called;
-    IF reader <> own THEN PERFORM set_config('role', own, true); END IF;
+    IF reader <> own THEN PERFORM pg_catalog.set_config('role', own, true); END IF;
     INSERT INTO sequel.sequences VALUES (sequence, at, is_called)
         ON CONFLICT ON CONSTRAINT sequences_pkey DO UPDATE SET value = excluded.value, called = excluded.called;
 END $$;
@@ -132,9 +154,9 @@ DECLARE
 BEGIN
     PERFORM sequel.forget_sequences();
     FOR saved IN SELECT * FROM sequel.sequences LOOP
-        PERFORM set_config('role', sequel.role_for(saved.sequence, 'UPDATE'), true);
+        PERFORM pg_catalog.set_config('role', sequel.role_for(saved.sequence, 'UPDATE'), true);
         PERFORM setval(saved.sequence, saved.value, saved.called);
-        PERFORM set_config('role', own, true);
+        PERFORM pg_catalog.set_config('role', own, true);
     END LOOP;
 END $$;
 
@@ -178,9 +200,9 @@ DECLARE
     found text;
     hint text := 'Give what it writes a key that comes from the changed row, or change one row at a time.';
 BEGIN
-    FOR found IN SELECT unnest(triggers) EXCEPT SELECT unnest(sequel.current_setting('sequel.numbering', true)::text[]) ORDER BY 1 LOOP
+    FOR found IN SELECT unnest(triggers) EXCEPT SELECT unnest(nullif(pg_catalog.current_setting('sequel.numbering', true), '')::text[]) ORDER BY 1 LOOP
         found := format('the trigger %s draws numbers or random values, which may differ on every server if one statement changes several rows', found);
-        IF sequel.current_setting('sequel.strict') = 'on' THEN RAISE feature_not_supported USING MESSAGE = found, HINT = hint; END IF;
+        IF sequel.current_setting('sequel.strict', true) = 'on' THEN RAISE feature_not_supported USING MESSAGE = found, HINT = hint; END IF;
         RAISE WARNING USING MESSAGE = found, HINT = hint;
     END LOOP;
 END $$;

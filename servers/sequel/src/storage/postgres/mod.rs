@@ -32,5 +32,5 @@ pub use applier::Applier;
 pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};
 pub use connect::{ConnectError, Connected, cancel, connect};
-pub(crate) use session::{column, search_path};
+pub(crate) use session::{DEFINED, EXACT, FIRST_MARKER, MARKER_CHANNEL, column, search_path};
 pub(crate) use values::seed_text;

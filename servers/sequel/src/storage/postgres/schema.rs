@@ -3,8 +3,12 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const SCHEMA: &str = include_str!("schema.sql");
-const FUNCTIONS: &str =
-    concat!(include_str!("functions.sql"), include_str!("turns.sql"), include_str!("advisory.sql"));
+const FUNCTIONS: &str = concat!(
+    include_str!("functions.sql"),
+    include_str!("turns.sql"),
+    include_str!("advisory.sql"),
+    include_str!("sessions.sql")
+);
 
 /// Queries the edition of a database's functions, which equals [`edition`] if they are current.
 pub(super) const EDITION: &str =

@@ -6,6 +6,18 @@ use super::pipeline::{Link, Pipeline};
 use crate::sql::DEFAULT_SETTINGS;
 use crate::storage::DatabaseError;
 
+/// The setting of a request that lists the custom settings which its session has, even if they are empty.
+pub(crate) const DEFINED: &str = "sequel.defined";
+
+/// The setting of a request with which `current_setting()` goes by that list. It lists the settings that the
+/// request may define unnoticed. Older versions ignore it, so it is sent only once all servers are upgraded.
+pub(crate) const EXACT: &str = "sequel.exact";
+
+/// The setting of a request that names the channel for the markers around its notifications, and their payloads.
+pub(crate) const MARKER_CHANNEL: &str = "sequel.channel";
+pub(crate) const FIRST_MARKER: &str = "first";
+pub(super) const LAST_MARKER: &str = "last";
+
 /// Internal statements, by their prepared names.
 const OWN: &[(&str, &str)] = &[
     ("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
@@ -20,7 +32,7 @@ const OWN: &[(&str, &str)] = &[
     (
         "note",
         concat!(
-            "SELECT set_config('sequel.numbering', ARRAY(",
+            "SELECT pg_catalog.set_config('sequel.numbering', ARRAY(",
             include_str!("numbering.sql"),
             ")::text, true)"
         ),
@@ -31,6 +43,7 @@ const OWN: &[(&str, &str)] = &[
         "SELECT pg_catalog.set_config('sequel.time', $1, true), pg_catalog.set_config('application_name', '', true)",
     ),
     ("redefined", "SELECT sequel.has_redefined($1)"),
+    ("mark", "SELECT pg_catalog.pg_notify($1, $2)"),
     ("defer", "SELECT sequel.defer()"),
     ("immediate", "SET CONSTRAINTS ALL IMMEDIATE"),
     ("replan", "DISCARD PLANS"),

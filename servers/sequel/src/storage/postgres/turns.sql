@@ -52,16 +52,19 @@ DECLARE
     numbering text;
     is_strict text;
     locks text := pg_catalog.current_setting('sequel.locks', true);
+    exact text;
     ignored text := pg_catalog.setseed(seed);
 BEGIN
     IF names IS NULL THEN RETURN; END IF;
     numbering := pg_catalog.current_setting('sequel.numbering', true);
     is_strict := pg_catalog.current_setting('sequel.strict', true);
+    exact := pg_catalog.current_setting('sequel.exact', true);
     RESET SESSION AUTHORIZATION;
     RESET ALL;
     ignored := pg_catalog.set_config('sequel.locks', locks, true);
     ignored := pg_catalog.set_config('sequel.numbering', numbering, true);
     ignored := pg_catalog.set_config('sequel.strict', is_strict, true);
+    ignored := pg_catalog.set_config('sequel.exact', exact, true);
     ignored := pg_catalog.set_config('sequel.time', at, true);
     ignored := pg_catalog.set_config('application_name', '', true);
     FOR i IN 1 .. pg_catalog.cardinality(names) LOOP

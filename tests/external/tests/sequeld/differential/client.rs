@@ -33,6 +33,11 @@ pub(super) struct Client {
     stream: TcpStream,
     buffer: BytesMut,
     prepared: HashSet<String>,
+    process: i32,
+    /// Whether a failed transaction is left to the caller.
+    pub(super) keeps_failed: bool,
+    /// The notifications so far, each with its channel and whether it is the client's own; and the notices.
+    pub(super) heard: Vec<String>,
 }
 
 impl Client {
@@ -40,7 +45,14 @@ impl Client {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(2 * WAIT_TIMEOUT))?;
-        let mut client = Self { stream, buffer: BytesMut::new(), prepared: HashSet::new() };
+        let mut client = Self {
+            stream,
+            buffer: BytesMut::new(),
+            prepared: HashSet::new(),
+            process: 0,
+            keeps_failed: false,
+            heard: Vec::new(),
+        };
         let startup = b"\0\x03\0\0user\0postgres\0database\0shop\0\0";
         let length = u32::try_from(startup.len() + 4)?.to_be_bytes();
         let outcome = client.exchange(&[&length[..], startup].concat())?;
@@ -79,18 +91,7 @@ impl Client {
             }
             self.prepared.insert(name.to_owned());
         }
-        frame(&mut out, b'B', |out| {
-            put_text(out, "");
-            put_text(out, name);
-            out.put_u16(0);
-            out.put_u16(u16::try_from(values.len()).expect("few values"));
-            for value in values {
-                out.put_u32(u32::try_from(value.len()).expect("a short value"));
-                out.put_slice(value.as_bytes());
-            }
-            out.put_u16(0);
-        });
-        frame(&mut out, b'E', |out| out.put_slice(&[0; 5]));
+        bind_and_execute(&mut out, name, values);
         empty(&mut out, b'S');
         let outcome = self.exchange(&out)?;
         if outcome.code() == Some("0A000") {
@@ -99,7 +100,40 @@ impl Client {
         Ok(outcome)
     }
 
+    /// Executes statements in one pipeline, and fetches the result of each before it sends the next.
+    pub(super) fn pipeline<'a>(&mut self, statements: impl Iterator<Item = &'a str>) -> Result<Outcome> {
+        let (mut all, mut out) = (Outcome::default(), BytesMut::new());
+        for sql in statements {
+            frame(&mut out, b'P', |out| out.put_slice(format!("\0{sql}\0\0\0").as_bytes()));
+            bind_and_execute(&mut out, "", &[]);
+            empty(&mut out, b'H');
+            let Outcome { lines, error } = self.exchange_until(&out.split(), b"CE")?;
+            all.lines.extend(lines);
+            all.error = error;
+            if all.error.is_some() {
+                break;
+            }
+        }
+        empty(&mut out, b'S');
+        all.error = all.error.or(self.exchange(&out)?.error);
+        Ok(all)
+    }
+
+    /// Executes a `COPY … FROM STDIN`.
+    pub(super) fn copy(&mut self, sql: &str, data: &str) -> Result<Outcome> {
+        let mut out = BytesMut::new();
+        frame(&mut out, b'Q', |out| put_text(out, sql));
+        frame(&mut out, b'd', |out| out.put_slice(data.as_bytes()));
+        empty(&mut out, b'c');
+        self.exchange(&out)
+    }
+
     fn exchange(&mut self, messages: &[u8]) -> Result<Outcome> {
+        self.exchange_until(messages, b"Z")
+    }
+
+    /// Sends messages, and reads up to a response of one of these types.
+    fn exchange_until(&mut self, messages: &[u8], ends: &[u8]) -> Result<Outcome> {
         self.stream.write_all(messages)?;
         let (mut outcome, mut rows) = (Outcome::default(), Vec::new());
         loop {
@@ -122,12 +156,22 @@ impl Client {
                     ensure!(field(b'S') != "FATAL", "{}", field(b'M'));
                     outcome.error = Some((field(b'C'), field(b'M')));
                 }
-                b'Z' if message.body() == b"E" => {
+                b'Z' if message.body() == b"E" && !self.keeps_failed => {
                     self.query("ROLLBACK")?;
                     return Ok(outcome);
                 }
-                b'Z' => return Ok(outcome),
+                b'K' => self.process = body.i32()?,
+                b'A' => {
+                    let sender = if body.i32()? == self.process { "own" } else { "foreign" };
+                    self.heard.push(format!("{sender} {} {}", body.text()?, body.text()?));
+                }
+                b'N' if error_field(message.body(), b'V') != Some("WARNING") => {
+                    self.heard.extend(error_field(message.body(), b'M').map(ToOwned::to_owned));
+                }
                 _ => {}
+            }
+            if ends.contains(&message.tag()) {
+                return Ok(outcome);
             }
         }
     }
@@ -143,6 +187,21 @@ impl Client {
             self.buffer.put_slice(&bytes[..count]);
         }
     }
+}
+
+fn bind_and_execute(out: &mut BytesMut, name: &str, values: &[String]) {
+    frame(out, b'B', |out| {
+        put_text(out, "");
+        put_text(out, name);
+        out.put_u16(0);
+        out.put_u16(u16::try_from(values.len()).expect("few values"));
+        for value in values {
+            out.put_u32(u32::try_from(value.len()).expect("a short value"));
+            out.put_slice(value.as_bytes());
+        }
+        out.put_u16(0);
+    });
+    frame(out, b'E', |out| out.put_slice(&[0; 5]));
 }
 
 fn statement_message(out: &mut BytesMut, tag: u8, name: &str) {

@@ -4,8 +4,10 @@ Usage: applications.py migrate-django|migrate-alembic FOLDER PORT
        applications.py django|sqlalchemy FOLDER PORT NAME END
 
 The last two make writes whose names begin with NAME until the file END exists, and print each with its fate: done or unknown.
+They create the file NAME.started when they have loaded their libraries, or have failed to.
 """
 
+import atexit
 import os
 import subprocess
 import sys
@@ -73,9 +75,14 @@ def migrate_alembic():
         run("-m", "alembic", *step)
 
 
+def announce_start():
+    Path(f"{sys.argv[4]}.started").touch()
+
+
 def attempts(write, error_type, recover):
     """A write that fails is not retried, since it may have been executed."""
     name, end = sys.argv[4], Path(sys.argv[5])
+    announce_start()
     number = 0
     while not end.exists():
         number += 1
@@ -97,13 +104,11 @@ def use_django():
     from django.test import Client
 
     django.setup()
-    client, is_logged_in = Client(), False
+    client = Client()
+    # The first request loads the admin site, and the login hashes a password: both take seconds of processor time.
+    assert client.post("/admin/login/", {"username": "admin", "password": "secret"}).status_code == 302
 
     def add_group(name):
-        nonlocal is_logged_in
-        if not is_logged_in:
-            assert client.post("/admin/login/", {"username": "admin", "password": "secret"}).status_code == 302
-            is_logged_in = True
         response = client.post("/admin/auth/group/add/", {"name": name, "permissions": [1, 2]})
         assert response.url == "/admin/auth/group/", response
 
@@ -150,6 +155,8 @@ def use_sqlalchemy():
     attempts(add_order, (sa.exc.OperationalError, sa.exc.InternalError), engine.dispose)
 
 
+if not ACTION.startswith("migrate"):
+    atexit.register(announce_start)
 {"migrate-django": migrate_django, "migrate-alembic": migrate_alembic, "django": use_django, "sqlalchemy": use_sqlalchemy}[
     ACTION
 ]()

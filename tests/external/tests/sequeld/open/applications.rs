@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorumkv_tests::command::run;
@@ -74,6 +75,11 @@ fn django_sqlalchemy_and_alembic_write_exactly_once_while_servers_and_databases_
         anyhow::Ok(())
     };
     let mut faults = || {
+        // The limit for a write must not include the start of Python, which has no bound on a loaded machine.
+        let has_started = |action, at| folder.path().join(format!("{action}{at}.started")).exists();
+        while !APPLICATIONS.iter().all(|(action, _)| (0..2).all(|at| has_started(action, at))) {
+            thread::sleep(Duration::from_millis(50));
+        }
         all_make_progress()?;
         servers.kill(0)?;
         servers.restart(0)?;

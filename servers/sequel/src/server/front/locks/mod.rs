@@ -106,14 +106,6 @@ impl Session {
         catalog.locks.locking(&bound.statement.executed_tokens())
     }
 
-    /// Whether the prediction for a group needs the current catalog.
-    pub(super) fn may_lock(&self, group: &Group) -> bool {
-        let accesses = |Bound { statement, .. }: &Bound| {
-            matches!(statement.kind, Kind::Read | Kind::Write | Kind::Copy) && statement.needs_catalog
-        };
-        self.locks.is_enabled && !self.skipping && group.executed.iter().any(accesses)
-    }
-
     /// Predicts the locking of a group that begins.
     pub(super) fn expect_locks(&mut self, group: &Group) {
         let mut expected =

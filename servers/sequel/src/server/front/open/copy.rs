@@ -63,6 +63,8 @@ impl Session {
             _ => fail(&mut self.to_database, "unexpected message type during COPY"),
         }
         (write.is_copying, write.is_synced) = (false, true);
+        steps.exchange.unwatch();
+        self.to_database.unsplit(steps.exchange.out.split());
         empty(&mut self.to_database, b'S');
     }
 }

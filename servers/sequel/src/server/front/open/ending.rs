@@ -9,21 +9,23 @@ use super::{Stage, Steps};
 use crate::core::Answer;
 use crate::core::request::{Request, Work};
 use crate::core::turn::Fill;
-use crate::server::front::answers::{is_notices, refusal, repetition_failed};
+use crate::server::front::answers::{is_notices, refusal};
 use crate::server::front::session::Session;
+use crate::server::front::settings::exact;
 use crate::server::front::turns::Command;
-use crate::sql::{COMPUTED, Dialect, boundary_checks};
-use crate::wire::{Frame, Message, command_complete};
-
-/// Returns the statement that gives a session the current value of a setting.
-const HANDOVER: &str = "SELECT pg_catalog.format('SELECT pg_catalog.set_config(%L, %L, false)', $1::text, value) \
-    FROM pg_catalog.current_setting($1::text, true) value WHERE value IS NOT NULL";
+use crate::sql::{Dialect, boundary_checks};
+use crate::storage::postgres::MARKER_CHANNEL;
+use crate::wire::{Message, command_complete};
 
 impl Session {
     /// Ends the local transaction.
     pub(super) fn close(&mut self, steps: &mut Steps, commits: bool) {
         let has_written = self.open.turn.as_ref().is_some_and(|turn| turn.has_written);
         let is_postgres = self.dialect == Dialect::Postgres;
+        if let Some(error) = self.unknown_scope().filter(|_| commits && self.open.has_turn()) {
+            self.refuse(steps, &error);
+            return self.push_own(steps, "ROLLBACK");
+        }
         if commits && has_written && self.query_settings(steps) {
             return;
         }
@@ -41,7 +43,9 @@ impl Session {
         let mut context = None;
         if commits && has_written && is_postgres {
             context = self.resume(&mut exchange);
+            self.watch(&mut exchange, self.open.reach.clone().with_untraced(false), None, false);
             exchange.own("SET CONSTRAINTS ALL IMMEDIATE");
+            exchange.unwatch();
         }
         // A statement that locks rows has no guard, so it can draw from sequences too.
         let may_have_drawn = self.open.has_turn() && is_postgres;
@@ -49,27 +53,14 @@ impl Session {
             exchange.query("SELECT sequel.touched()", &[], Role::Value(Value::Touched));
         }
         if commits {
-            self.query_session_settings(&mut exchange);
+            self.roll_back_writes(&mut exchange);
+        } else {
+            exchange.own("ROLLBACK");
         }
-        exchange.own("ROLLBACK");
         if !commits && may_have_drawn {
             exchange.query("SELECT sequel.drawn(true)", &[], Role::Value(Value::Sequences));
         }
         self.send(steps, exchange, Stage::Closing { commits, context });
-    }
-
-    fn query_session_settings(&mut self, exchange: &mut Exchange) {
-        let mut names = Vec::from_iter(std::mem::take(&mut self.open.session_settings));
-        // The role may not be permitted to set the others.
-        names.sort_by_key(|name| name == "role");
-        for name in names.iter().filter(|name| !name.ends_with("transaction_read_only")) {
-            if name == COMPUTED {
-                self.warn_of_computed_setting();
-                continue;
-            }
-            self.pause(exchange);
-            exchange.query(HANDOVER, &[Some(name)], Role::Value(Value::Handover));
-        }
     }
 
     /// Hands the journal to the log, once the local transaction has ended.
@@ -85,7 +76,6 @@ impl Session {
                 .for_each(|states| self.open.journal.push(set_sequences(states), None, None));
         }
         let journal = &mut self.open.journal;
-        journal.session_changes.extend(exchange.texts(Value::Handover));
         let (mut script, results) =
             (std::mem::take(&mut journal.script), std::mem::take(&mut journal.results));
         if let (Some(turn), Some(catalog), true) = (&mut self.open.turn, &self.catalog, commits) {
@@ -100,9 +90,15 @@ impl Session {
             ));
         }
         let mut request = Request { work: Work::Script(script), ..Request::default() };
-        if commits && let Err(error) = self.complete_request(&mut request) {
+        self.open.channels.extend(exchange.texts(Value::Channels));
+        let channel = self.listener.channel.clone().filter(|_| commits && self.hears_itself());
+        request.settings.extend(channel.map(|name| (MARKER_CHANNEL.to_owned(), name)));
+        request.settings.extend(exact(&self.open.reach));
+        if commits
+            && let Some(error) = self.complete_request(&mut request).err().or_else(|| self.unknown_scope())
+        {
             // The withdrawal restores the sequences.
-            return self.fail_steps(steps, &error.bytes());
+            return self.fail_commit(steps, error.bytes());
         }
         self.is_named = false;
         let touched = exchange.texts(Value::Touched).collect::<String>();
@@ -118,7 +114,9 @@ impl Session {
                 return session.complete_block(steps, false);
             }
             match answer {
-                Answer::Reply(reply) if reply.failed => session.fail_steps(steps, &reply.frames.concat()),
+                Answer::Reply(reply) if reply.failed => {
+                    session.fail_commit(steps, reply.frames.concat().into())
+                }
                 Answer::Reply(reply) => {
                     // The client has the results. Warnings about the whole transaction follow them.
                     let warnings = reply.frames.last().filter(|frames| is_notices(frames));
@@ -126,24 +124,10 @@ impl Session {
                     session.repeat_session_changes(steps);
                 }
                 Answer::ResultLost => session.repeat_session_changes(steps),
-                Answer::NotOrdered(reason) => session.fail_steps(steps, &aborted(&reason).bytes()),
-                unknown @ Answer::Unknown(_) => session.fail_steps(steps, &refusal(unknown).bytes()),
+                Answer::NotOrdered(reason) => session.fail_commit(steps, aborted(&reason).bytes()),
+                unknown @ Answer::Unknown(_) => session.fail_commit(steps, refusal(unknown).bytes()),
             }
         });
-    }
-
-    fn repeat_session_changes(&mut self, steps: &mut Steps) {
-        if self.open.journal.session_changes.is_empty() {
-            return self.complete_block(steps, true);
-        }
-        let mut exchange = self.exchange();
-        self.open.journal.session_changes.iter().for_each(|sql| exchange.own(sql));
-        self.send(steps, exchange, Stage::Repetition);
-    }
-
-    pub(super) fn on_repetition_failed(&mut self, steps: &mut Steps, error: &Frame) {
-        repetition_failed(error).put(&mut self.to_client);
-        self.complete_block(steps, true);
     }
 
     /// Answers the `COMMIT` or `ROLLBACK`.
@@ -153,7 +137,7 @@ impl Session {
             self.to_client.put_slice(tag.bytes());
         }
         let opening = std::mem::take(&mut self.open.opening);
-        self.leave_block(steps);
+        self.leave_block(steps, is_committed);
         if let Some(execution) = execution.filter(|execution| !execution.is_own) {
             command_complete(&mut self.to_client, if is_committed { "COMMIT" } else { "ROLLBACK" });
             if execution.bound.statement.chains() {
@@ -163,12 +147,15 @@ impl Session {
     }
 
     /// Forgets a transaction that has ended.
-    pub(super) fn leave_block(&mut self, steps: &Steps) {
+    pub(super) fn leave_block(&mut self, steps: &Steps, is_committed: bool) {
+        if !is_committed {
+            self.open.journal.session_changes.clear();
+        }
+        self.replay_own_settings(false);
         let open = std::mem::take(&mut self.open);
         self.settings.non_default.take_if(|_| open.has_changed_settings);
         self.settings.request.take_if(|_| open.has_turn());
         self.has_drawn |= open.has_turn() && self.dialect == Dialect::Postgres;
-        self.settings.turn_limits = open.limits.or(self.settings.turn_limits);
         (self.read_only, self.statements.read_only) = (None, self.settings.read_only);
         self.turn_command = Some(Command::Withdraw);
         // The later units have bound their portals already.

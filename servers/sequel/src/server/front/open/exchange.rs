@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use super::unit::{Execution, Unit};
+use super::watch::Watch;
 use crate::core::turn::Digest;
 use crate::server::front::statements::{Bound, PendingParse, Prepared};
 use crate::sql::Statement;
@@ -16,6 +17,9 @@ use crate::wire::{Body, Frame, empty, frontend};
 
 /// The name of sequeld's own statement and portal. The unnamed ones belong to the client.
 const OWN: &str = "sequeld";
+
+/// PostgreSQL numbers such cursors in each session, so the commit cannot reproduce their names.
+const UNNAMED_CURSOR: &[u8] = b"<unnamed portal ";
 
 /// What becomes of the responses to a message.
 #[derive(Clone, Debug)]
@@ -45,7 +49,12 @@ pub(super) enum Value {
     Time,
     Sequences,
     Touched,
-    Handover,
+    Snapshot,
+    Channels,
+    Clock,
+    Columns,
+    Drawn,
+    Trial,
 }
 
 impl Role {
@@ -68,10 +77,16 @@ pub(super) struct Exchange {
     pub(super) has_columns: bool,
     pub(super) has_rows: bool,
     pub(super) digest: Option<Digest>,
-    /// Whether the `CommandComplete` of the result waits for the commit, and then that message.
+    /// Whether the `CommandComplete` of the result is held back, and then that message.
     pub(super) holds_tag: bool,
     pub(super) tag: Option<Frame>,
     pub(super) mutes_notices: bool,
+    /// The number of notices in the result, and of those that the client has from an earlier attempt.
+    pub(super) notices: usize,
+    pub(super) known_notices: usize,
+    pub(super) watch: Option<Box<Watch>>,
+    /// Whether it leaves a guard open, because its read may have to be undone.
+    pub(super) has_guard: bool,
     values: Vec<(Value, Frame)>,
     /// The error, and the query that has caused it if that has a purpose.
     pub(super) error: Option<(Frame, Option<Value>)>,
@@ -136,6 +151,16 @@ impl Exchange {
         let values = statement.values.iter().map(Option::as_deref);
         frontend::bind(&mut self.out, (portal, OWN), &statement.formats, values, &statement.results);
         self.pending.push_back(bind);
+    }
+
+    /// Adds a statement of which only the error matters.
+    pub(super) fn trial(&mut self, statement: &Statement, executes: bool) {
+        self.mutes_notices = true;
+        self.bind(OWN, statement, [Role::Value(Value::Trial), Role::Value(Value::Trial)]);
+        if executes {
+            frontend::execute(&mut self.out, OWN);
+            self.pending.push_back(Role::Value(Value::Trial));
+        }
     }
 
     /// Adds the messages of a unit, but not its `Execute`.
@@ -204,15 +229,20 @@ impl Exchange {
     pub(super) fn take(&mut self, response: &Frame, to_client: &mut BytesMut) {
         let (tag, role) = (response.tag(), self.pending.front().unwrap_or(&Role::Own));
         let is_final = matches!(tag, b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's');
+        let is_taken = self.watch.as_mut().is_some_and(|watch| watch.takes(response, role, to_client));
         let is_forwarded = match (tag, role) {
+            _ if is_taken => false,
             (b'E', role) => {
                 let purpose = if let Role::Value(value) = role { Some(*value) } else { None };
                 self.error.get_or_insert((response.clone(), purpose));
                 false
             }
-            (b'A', _) => true,
+            (b'N', Role::Result) => {
+                self.notices += 1;
+                !self.mutes_notices && self.notices > self.known_notices
+            }
             (b'N', role) => !self.mutes_notices && !matches!(role, Role::Quiet),
-            (_, Role::Own | Role::Quiet) => false,
+            (_, Role::Own | Role::Quiet | Role::Value(Value::Trial)) => false,
             (_, Role::Value(value)) => {
                 self.values.extend((tag == b'D').then(|| (*value, response.clone())));
                 false
@@ -232,7 +262,12 @@ impl Exchange {
             }
             (_, Role::Result) => {
                 self.has_rows |= tag == b'D';
-                self.digest.iter_mut().for_each(|digest| digest.add(tag, response.body()));
+                if let Some(digest) = &mut self.digest {
+                    if response.body().windows(UNNAMED_CURSOR.len()).any(|text| text == UNNAMED_CURSOR) {
+                        *digest = Digest::new(false);
+                    }
+                    digest.add(tag, response.body());
+                }
                 self.tag = (tag == b'C' && self.holds_tag).then(|| response.clone());
                 self.tag.is_none()
             }

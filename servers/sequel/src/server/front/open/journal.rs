@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::changes::Change;
 use crate::core::turn::{Context, Digest, Script};
 use crate::sql::Statement;
 
@@ -10,8 +11,8 @@ pub(super) struct Journal {
     pub(super) script: Script,
     /// For each statement of the script, the result that the client has seen.
     pub(super) results: Vec<Option<Digest>>,
-    /// The statements that change the session at the commit.
-    pub(super) session_changes: Vec<String>,
+    /// What it has changed in the session.
+    pub(super) session_changes: Vec<Change>,
     /// The approximate encoded size of the script.
     size: usize,
     savepoints: Vec<Savepoint>,
@@ -99,7 +100,7 @@ mod tests {
                 Some("data".into()),
                 None,
             );
-            journal.session_changes.push(sql.to_owned());
+            journal.session_changes.push(Change::Setting(sql.to_owned()));
         };
         journal.save("a".to_owned(), None);
         write(&mut journal, "kept");

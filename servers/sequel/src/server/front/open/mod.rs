@@ -7,7 +7,9 @@
 //! - A write waits for the turn, and is recorded in the `journal` (`writes`, `copy`).
 //! - A transaction that has had the turn ends with a rollback, and its journal goes to the log (`ending`).
 
+mod changes;
 mod class;
+mod clock;
 mod copy;
 mod ending;
 mod exchange;
@@ -15,26 +17,29 @@ mod journal;
 mod locks;
 mod reads;
 mod unit;
+mod watch;
 mod writes;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 
 pub(super) use class::{Class, is_repeatable};
 pub(super) use ending::aborted;
 use exchange::{Exchange, Role, Value};
 use journal::Journal;
 use unit::Unit;
-use writes::{HeldTurn, PendingWrite};
+use writes::{CheckedWrite, HeldTurn, PendingWrite};
 
+use super::effects::Route;
 use super::group::{End, Group};
 use super::session::{Session, State};
+use super::settings::Own;
 use super::statements::Bound;
-use super::turns::{Command, TurnLimits};
+use super::turns::Command;
 use crate::core::request::MAX_BATCH;
 use crate::core::turn::Context;
-use crate::sql::{Dialect, Kind};
+use crate::sql::{Dialect, Kind, Reach, Reaches};
 use crate::wire::{Frame, Message, empty, error_field};
 
 /// The transaction block of a session.
@@ -53,10 +58,19 @@ pub(super) struct Open {
     must_fail: bool,
     /// Whether it may have changed settings, which its end may revert.
     has_changed_settings: bool,
-    /// The settings that its functions may have changed for the session.
-    session_settings: BTreeSet<String>,
-    /// The session's limits from before a `SET LOCAL`.
-    limits: Option<TurnLimits>,
+    /// The settings that may have a value for this transaction only.
+    locals: BTreeSet<String>,
+    /// The settings of sequeld from before it, once it may have changed them.
+    own_settings: Option<Own>,
+    /// What its statements may have done, and what it has defined.
+    reach: Reach,
+    definitions: Reaches,
+    /// Statements of sequeld's own that precede the next exchange.
+    pending: Vec<&'static str>,
+    /// Whether the reads before its turn are committed locally.
+    commits_reads: bool,
+    /// The statements that restore the session's channels if the commit fails.
+    channels: Vec<String>,
     turn: Option<HeldTurn>,
     journal: Journal,
 }
@@ -65,7 +79,7 @@ pub(super) struct Open {
 enum Block {
     #[default]
     None,
-    /// It ends with the client's message.
+    /// It ends with the client's `Query`, or at its `Sync`.
     Implicit,
     Explicit,
 }
@@ -83,6 +97,9 @@ pub(super) struct Steps {
     /// What the first unit waits for.
     stage: Option<Stage>,
     exchange: Exchange,
+    /// The group, if it is one watched read; and its remainder, once that has to be ordered.
+    watched: Option<Group>,
+    unordered: Option<Group>,
 }
 
 #[derive(Debug)]
@@ -104,6 +121,9 @@ enum Stage {
     Forwarding {
         may_write: bool,
     },
+    /// A trial of a write with clock words, and the end of all trials.
+    Trial(Box<clock::Trials>),
+    Tried(Box<CheckedWrite>),
     Write(Box<PendingWrite>),
     /// The end of the local transaction, with the context of its deferred triggers.
     Closing {
@@ -112,6 +132,8 @@ enum Stage {
     },
     /// The changes to the session, after the commit.
     Repetition,
+    /// The former channels of the session, before the client gets this error of the commit.
+    Restoration(Bytes),
 }
 
 impl Open {
@@ -146,6 +168,11 @@ impl Session {
         if is_simple && group.executed.is_empty() {
             empty(&mut self.to_client, b'I');
         }
+        let is_watched = group.route == Route::Watched
+            && !self.open.is_open()
+            && !self.needs_steps(&group)
+            && !self.locks_need_steps(&group);
+        let watched = is_watched.then(|| group.clone());
         let units = Unit::split(group);
         let exchange = Exchange::default();
         self.drive(Box::new(Steps {
@@ -156,6 +183,8 @@ impl Session {
             tag: None,
             stage: None,
             exchange,
+            watched,
+            unordered: None,
         }));
     }
 
@@ -164,10 +193,13 @@ impl Session {
         while steps.stage.is_none() && !self.has_ended() {
             if !steps.units.is_empty() {
                 self.start(&mut steps);
-            } else if self.open.block == Block::Implicit {
+            } else if self.open.block == Block::Implicit && (steps.end == End::Ready || steps.has_failed) {
                 let sql = if steps.has_failed { "ROLLBACK" } else { "COMMIT" };
                 self.push_own(&mut steps, sql);
+            } else if let Some(group) = steps.unordered.take().filter(|_| !steps.has_failed) {
+                return self.prepare(group);
             } else {
+                steps.tag.iter().for_each(|tag| self.to_client.put_slice(tag.bytes()));
                 self.discarding = steps.has_failed && steps.end == End::Flush;
                 if steps.end == End::Ready {
                     self.put_ready();
@@ -223,7 +255,9 @@ impl Session {
         }
         if std::mem::take(&mut self.open.must_fail) {
             exchange.fail_first();
+            self.open.pending.clear();
         }
+        self.open.pending.drain(..).for_each(|sql| exchange.own(sql));
         exchange
     }
 
@@ -250,7 +284,7 @@ impl Session {
                 }
                 return self.drive(steps);
             }
-            tag if steps.exchange.ignored > 0 && tag != b'A' => {}
+            _ if steps.exchange.ignored > 0 => {}
             _ => {
                 self.track_copy(&mut steps, message);
                 steps.exchange.take(message, &mut self.to_client);
@@ -262,7 +296,7 @@ impl Session {
     fn on_exchanged(&mut self, steps: &mut Steps, stage: Stage, mut exchange: Exchange) {
         if self.transaction == b'I'
             && self.open.has_turn()
-            && !matches!(stage, Stage::Closing { .. } | Stage::Repetition)
+            && !matches!(stage, Stage::Closing { .. } | Stage::Repetition | Stage::Restoration(_))
         {
             tracing::error!("a local transaction has ended within its turn; run `sequeld compare`");
             let error = Message::error(
@@ -273,23 +307,53 @@ impl Session {
             return self.end();
         }
         steps.units[0].messages.drain(..exchange.answered);
-        let Some((error, purpose)) = exchange.error.take() else {
-            return match stage {
-                Stage::Skipping(tag) => self.on_skipped(steps, tag),
-                Stage::Probe => steps.stage = Some(Stage::Turn),
-                Stage::Forwarding { .. } => self.on_forwarded(steps),
-                Stage::Write(write) => self.on_written(steps, *write, exchange),
-                Stage::Closing { commits, context } => {
-                    self.on_resumed(context, &exchange);
-                    self.journal_locks();
-                    self.on_closed(steps, commits, &exchange);
-                }
-                Stage::Repetition => self.complete_block(steps, true),
-                Stage::Preparation | Stage::Turn | Stage::Catalog | Stage::Replication { .. } => {
-                    exchange.rows(Value::Settings).for_each(|row| self.settings.answer(row));
-                }
-            };
-        };
+        let has_notified = exchange.watch.as_ref().is_some_and(|watch| watch.has_notified);
+        match (exchange.error.clone(), stage) {
+            (Some((error, purpose)), stage) => self.on_failed(steps, stage, exchange, &error, purpose),
+            (None, Stage::Forwarding { may_write: true }) if has_notified => {
+                self.on_hidden_write(steps, &exchange);
+            }
+            (None, _) if has_notified => self.refuse(steps, &watch::local_notification()),
+            (None, stage) => {
+                exchange.watch.iter_mut().for_each(|watch| self.on_watched(watch));
+                self.open.pending.extend(exchange.has_guard.then_some("RELEASE sequel_guard"));
+                self.on_succeeded(steps, stage, exchange);
+            }
+        }
+    }
+
+    fn on_succeeded(&mut self, steps: &mut Steps, stage: Stage, exchange: Exchange) {
+        match stage {
+            Stage::Skipping(tag) => self.on_skipped(steps, tag),
+            Stage::Probe => steps.stage = Some(Stage::Turn),
+            Stage::Forwarding { .. } => self.on_forwarded(steps),
+            Stage::Trial(trials) => self.on_trial(steps, trials, &exchange),
+            Stage::Tried(write) => {
+                self.begin_attempt(steps);
+                self.send_write(steps, *write);
+            }
+            Stage::Write(write) => self.on_written(steps, *write, exchange),
+            Stage::Closing { commits, context } => {
+                self.on_resumed(context, &exchange);
+                self.journal_locks();
+                self.on_closed(steps, commits, &exchange);
+            }
+            Stage::Repetition => self.complete_block(steps, true),
+            Stage::Restoration(error) => self.fail_steps(steps, &error),
+            Stage::Preparation | Stage::Turn | Stage::Catalog | Stage::Replication { .. } => {
+                exchange.rows(Value::Settings).for_each(|row| self.settings.answer(row));
+            }
+        }
+    }
+
+    fn on_failed(
+        &mut self,
+        steps: &mut Steps,
+        stage: Stage,
+        mut exchange: Exchange,
+        error: &Frame,
+        purpose: Option<Value>,
+    ) {
         let code = error_field(error.body(), b'C').unwrap_or_default();
         if let Some(lock) = self.locks.yields_for.take().filter(|_| code == "P0004") {
             return self.yield_turn(steps, &exchange, lock);
@@ -300,13 +364,17 @@ impl Session {
             Stage::Forwarding { may_write: true } if code == "25006" => {
                 self.on_hidden_write(steps, &exchange);
             }
-            Stage::Repetition => self.on_repetition_failed(steps, &error),
+            Stage::Trial(trials) => self.on_trial(steps, trials, &exchange),
+            Stage::Repetition => self.on_repetition_failed(steps, error),
             Stage::Write(write) if write.is_too_large => self.fail_steps(steps, &writes::too_large().bytes()),
             Stage::Closing { .. } if self.transaction != b'I' => {
                 self.fail_steps(steps, error.bytes());
                 self.push_own(steps, "ROLLBACK");
             }
-            _ => self.fail_steps(steps, error.bytes()),
+            _ => {
+                exchange.watch.iter_mut().for_each(|watch| watch.release(&mut self.to_client));
+                self.fail_steps(steps, error.bytes());
+            }
         }
     }
 
@@ -341,7 +409,7 @@ impl Session {
         }
         self.on_error();
         if self.transaction == b'I' {
-            self.leave_block(steps);
+            self.leave_block(steps, false);
         } else if let Some(turn) = &mut self.open.turn {
             turn.is_writing = false;
         } else {

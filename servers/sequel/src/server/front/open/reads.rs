@@ -3,12 +3,13 @@
 use super::class::{declares_held_cursor, exports_snapshot};
 use super::exchange::Exchange;
 use super::unit::{Execution, Unit};
+use super::watch::local_notification;
 use super::{Block, Class, Stage, Steps, is_repeatable};
-use crate::server::front::answers::{rows_before_write, warning};
+use crate::server::front::answers::rows_before_write;
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
-use crate::sql::{Dialect, Statement, Tokens, stores_rows, with_bound_setting_names};
-use crate::wire::{Bind, Message};
+use crate::sql::{Dialect, Statement, stores_rows};
+use crate::wire::Message;
 
 /// The error for a cursor that the rollback before the commit would close.
 pub(super) fn held_cursor() -> Message {
@@ -100,6 +101,11 @@ impl Session {
         if self.locks.is_enabled && self.locks.expected.locks_tables && !self.open.has_turn() {
             return self.request_turn(steps);
         }
+        let reach = self.reach(&execution.bound);
+        // The commit runs the query of a cursor WITH HOLD.
+        if reach.notifies && declares_held_cursor(&statement.tokens()) {
+            return self.refuse(steps, &local_notification());
+        }
         if self.is_read_only() || execution.is_resumed || is_sqlite_noop {
             return self.forward(steps, true, false);
         }
@@ -123,12 +129,12 @@ impl Session {
         let may_call =
             || self.catalog.as_ref().is_some_and(|catalog| catalog.locks.reads_computed_rows(&tokens));
         let hides_write = is_locking_write
+            || reach.is_silent_write()
             || is_lock && tokens.is(0, "copy") && may_call()
             || statement.may_set
                 && self.catalog.as_ref().is_some_and(|catalog| {
                     // A guard would stop the write of a function too late if the client has rows by then.
-                    catalog.hides_write(&tokens)
-                        || is_lock && (catalog.is_called_by(&tokens) || self.has_new_functions())
+                    is_lock && (catalog.is_called_by(&tokens) || self.has_new_functions())
                 });
         if hides_write && may_write {
             self.write(steps, execution);
@@ -151,8 +157,21 @@ impl Session {
         if is_guarded {
             exchange.own("SAVEPOINT sequel_guard");
         }
+        let bound = steps.units[0].execution.as_ref().map(|execution| &execution.bound);
+        let is_query = |bound: &&Bound| {
+            bound.statement.accesses_tables()
+                && !matches!(
+                    bound.statement.class(),
+                    Class::Savepoint(_) | Class::Release(_) | Class::RollbackTo(_)
+                )
+        };
+        if let Some(bound) = bound.filter(is_query) {
+            self.watch(&mut exchange, self.reach(bound), Some(bound), true);
+        }
         self.forward_unit(&mut exchange, &steps.units[0], is_guarded);
-        if is_guarded {
+        exchange.unwatch();
+        exchange.has_guard = is_guarded && exchange.watch.is_some();
+        if is_guarded && !exchange.has_guard {
             exchange.own("RELEASE sequel_guard");
         }
         self.send(steps, exchange, Stage::Forwarding { may_write: may_write && is_guarded });
@@ -192,22 +211,17 @@ impl Session {
                 self.read_only = journal.find(name).and_then(|depth| journal.roll_back_to(depth));
                 self.open.turn.iter_mut().for_each(super::HeldTurn::on_rollback);
                 self.settings.non_default.take_if(|_| self.open.has_changed_settings);
+                self.replay_own_settings(true);
             }
             Class::Begin | Class::Mode => {
                 let is_for_good = !journal.has_savepoints() && !self.open.has_turn();
                 self.open.is_sealed = is_for_good && self.is_read_only();
             }
             Class::Session { transactional } => {
-                journal.session_changes.extend(transactional.then(|| bound.statement.sql.clone()));
-                if !transactional {
-                    self.open.limits = self.open.limits.or(self.settings.turn_limits);
-                }
+                self.journal_command(&bound, *transactional);
                 self.track(&bound);
             }
-            _ if bound.statement.may_set => {
-                self.note_session_settings(&bound);
-                self.track(&bound);
-            }
+            _ if bound.statement.may_set => self.track(&bound),
             _ => {}
         }
     }
@@ -217,32 +231,28 @@ impl Session {
         // These change no setting that a write carries, and come with every transaction.
         let known = matches!(bound.statement.class(), Class::Begin | Class::Mode)
             .then(|| self.settings.non_default.take());
-        self.changes(bound);
+        self.track_own_settings(bound);
         match known {
             Some(known) => self.settings.non_default = known,
             None => self.open.has_changed_settings = true,
         }
     }
 
-    fn note_session_settings(&mut self, bound: &Bound) {
-        let Some(catalog) = &self.catalog else { return };
-        let tokens = bound.statement.executed_tokens();
-        let bind = bound.bind.as_ref().filter(|_| tokens.call(&["set_config"]).is_some());
-        let named = bind.and_then(|bind| Bind::read(bind.body()).ok()).and_then(|bind| {
-            let values: Vec<_> = bind.values.iter().map(|value| value.map(<[u8]>::to_vec)).collect();
-            with_bound_setting_names(&bound.statement.sql, &values)
-        });
-        let effects = catalog.side_effects(named.as_deref().map(Tokens::of).as_ref().unwrap_or(&tokens));
-        self.open.session_settings.extend(effects.session_settings);
-    }
-
-    /// Repeats as a write the statement that its guard has stopped.
+    /// Repeats as a write the statement that its guard has stopped, or that has sent a notification.
     pub(super) fn on_hidden_write(&mut self, steps: &mut Steps, failed: &Exchange) {
-        if failed.has_rows {
-            return self.fail_steps(steps, &rows_before_write().bytes());
+        if failed.has_rows || failed.watch.as_ref().is_some_and(|watch| watch.is_released()) {
+            return self.refuse(steps, &rows_before_write());
+        }
+        let is_bound = steps.units.len() == 1 && steps.units[0].messages.is_empty();
+        if let Some(group) =
+            steps.watched.take().filter(|_| is_bound && !self.open.has_turn() && !self.locks.holds_any)
+        {
+            steps.unordered = Some(group.from(0, failed.has_columns || !steps.is_simple, failed.notices));
+            steps.units.clear();
+            return self.push_own(steps, "ROLLBACK");
         }
         if let Some(execution) = &mut steps.units[0].execution {
-            execution.writes = true;
+            (execution.writes, execution.notices) = (true, failed.notices);
             execution.bound.describe &= !failed.has_columns;
         }
         let mut exchange = self.exchange();
@@ -250,11 +260,5 @@ impl Session {
         exchange.own("RELEASE sequel_guard");
         self.undo_locks(&mut exchange);
         self.send(steps, exchange, Stage::Preparation);
-    }
-
-    /// Warns of a setting that the rollback before the commit reverts, and that cannot be named.
-    pub(super) fn warn_of_computed_setting(&mut self) {
-        let text = "a setting whose name or scope is computed does not outlast a transaction that writes";
-        warning(text.to_owned()).put(&mut self.to_client);
     }
 }

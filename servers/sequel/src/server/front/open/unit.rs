@@ -29,6 +29,8 @@ pub(super) struct Execution {
     pub(super) is_own: bool,
     /// Whether the database has reported that it writes.
     pub(super) writes: bool,
+    /// The number of its notices that the client has from the attempt as a read.
+    pub(super) notices: usize,
 }
 
 impl Execution {
@@ -40,7 +42,8 @@ impl Execution {
 
 impl Unit {
     pub(super) fn of(bound: Bound, is_own: bool) -> Self {
-        let execution = Execution { bound, message: None, is_resumed: false, is_own, writes: false };
+        let execution =
+            Execution { bound, message: None, is_resumed: false, is_own, writes: false, notices: 0 };
         Self { execution: Some(execution), ..Self::default() }
     }
 
@@ -78,8 +81,14 @@ impl Unit {
                         });
                     }
                     let is_resumed = group.resumed_portals.binary_search(&at).is_ok();
-                    let execution =
-                        Execution { bound, message: Some(frame), is_resumed, is_own: false, writes: false };
+                    let execution = Execution {
+                        bound,
+                        message: Some(frame),
+                        is_resumed,
+                        is_own: false,
+                        writes: false,
+                        notices: 0,
+                    };
                     let messages = std::mem::take(&mut messages);
                     units.push_back(Self { messages, execution: Some(execution), refusal: None });
                     continue;

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::clock::{pin_copy, prepare_copy};
 use super::exchange::{Exchange, Role, Value};
 use super::reads::held_cursor;
 use super::unit::Execution;
@@ -22,7 +23,7 @@ use crate::wire::{Message, error_field};
 /// The turn of a session.
 #[derive(Debug)]
 pub(super) struct HeldTurn {
-    grant: Grant,
+    pub(super) grant: Grant,
     /// The number of seeds that were derived from the grant's.
     seeds: u64,
     /// Whether the last statement was a write, so that the next one needs no new context.
@@ -36,7 +37,7 @@ pub(super) struct HeldTurn {
     /// Whether the settings may differ from those of the journal's last context.
     has_new_settings: bool,
     /// Whether sequences may have advanced in writes that the journal lacks.
-    has_lost_draws: bool,
+    pub(super) has_lost_draws: bool,
     /// Whether the catalog may be outdated, because the transaction has changed definitions, or functions.
     has_redefined: bool,
     has_new_functions: bool,
@@ -49,6 +50,15 @@ impl HeldTurn {
         self.counters = Counters::default();
         (self.is_writing, self.has_new_settings, self.has_lost_draws) = (false, true, self.has_written);
     }
+}
+
+/// A write in its deterministic form.
+#[derive(Debug)]
+pub(super) struct CheckedWrite {
+    pub(super) statement: Statement,
+    pub(super) effects: SideEffects,
+    /// Whether its columns may have changed since they were described to the client.
+    pub(super) is_stale: bool,
 }
 
 /// A write in flight.
@@ -132,6 +142,7 @@ impl Session {
             has_new_functions: false,
             effects: SideEffects::default(),
         });
+        self.keep_earlier_reads();
         // Nobody else changes definitions during the turn, and this session's locks could block a later reload.
         self.resume_steps(|session, steps, _| {
             steps.stage = session.catalog.is_some().then_some(Stage::Catalog);
@@ -205,20 +216,37 @@ impl Session {
             Ok(checked) => checked,
             Err(error) => return self.refuse(steps, &error),
         };
+        let write = CheckedWrite { statement, effects, is_stale };
+        match self.dialect {
+            Dialect::Postgres => self.pin_times(steps, write),
+            Dialect::Sqlite => self.send_write(steps, write),
+        }
+    }
+
+    /// Executes the first unit as this write.
+    pub(super) fn send_write(&mut self, steps: &mut Steps, write: CheckedWrite) {
+        let Some(Execution { bound, notices, .. }) = &steps.units[0].execution else { return };
+        let CheckedWrite { statement, effects, is_stale } = write;
         let mut exchange = self.exchange();
         self.prepare_to_yield(&mut exchange, bound.statement.copies_in);
         let context = self.resume(&mut exchange);
+        exchange.known_notices = *notices;
         if is_stale {
             exchange.revalidate(&bound.statement.name);
         }
         // The sessions of SQLite infer the types of columns from other rows than its applier does.
         exchange.digest = Some(Digest::new(self.dialect == Dialect::Postgres));
-        exchange.holds_tag = self.open.block == Block::Implicit && steps.units.len() == 1;
+        exchange.holds_tag = true;
+        let input = bound.statement.copies_in.then(BytesMut::new);
+        if input.is_some() {
+            prepare_copy(&mut exchange, &statement.sql);
+        }
+        self.watch(&mut exchange, self.reach(bound), Some(bound), false);
         exchange.substitute(&steps.units[0], &statement);
-        if !bound.statement.copies_in {
+        if input.is_none() {
+            exchange.unwatch();
             self.check_locks(&mut exchange);
         }
-        let input = bound.statement.copies_in.then(BytesMut::new);
         let write = PendingWrite {
             statement,
             effects,
@@ -247,6 +275,7 @@ impl Session {
             self.open.turn.iter_mut().try_for_each(|turn| turn.counters.check(&tokens))?;
             return Ok((statement, effects));
         }
+        self.check_reach(&self.reach(bound))?;
         let tokens = Tokens::of(&statement.sql);
         if (0..tokens.len())
             .any(|at| tokens.is(at, "current") && tokens.follows(at, &["where"]) && tokens.is(at + 1, "of"))
@@ -328,17 +357,22 @@ impl Session {
 
     pub(super) fn on_written(&mut self, steps: &mut Steps, write: PendingWrite, exchange: Exchange) {
         let PendingWrite { statement, effects, context, input, .. } = write;
+        let input = match input.map(|data| pin_copy(&exchange, &statement.sql, data)).transpose() {
+            Ok(Some(data)) if self.open.journal.size() + data.len() > MAX_SCRIPT => {
+                return self.refuse(steps, &too_large());
+            }
+            Ok(input) => input,
+            Err(error) => return self.refuse(steps, &error),
+        };
         steps.units.pop_front();
         self.on_resumed(context, &exchange);
         self.journal_locks();
-        steps.tag = exchange.tag;
-        if let Some(catalog) = &self.catalog {
-            for name in effects.session_settings.union(&effects.local_settings) {
-                self.settings.learn(name, catalog);
-                (self.settings.non_default, self.open.has_changed_settings) = (None, true);
-            }
+        if self.open.block == Block::Implicit && steps.units.is_empty() {
+            steps.tag = exchange.tag;
+        } else if let Some(tag) = exchange.tag {
+            self.to_client.extend_from_slice(tag.bytes());
         }
-        self.open.session_settings.extend(effects.session_settings.iter().cloned());
+        self.catalog.iter().for_each(|catalog| catalog.define(&statement.sql, &mut self.open.definitions));
         if let Some(turn) = &mut self.open.turn {
             turn.effects.add(&effects);
             turn.has_redefined |= statement.redefines();
@@ -346,6 +380,6 @@ impl Session {
                 && statement.sql.to_ascii_lowercase().contains("function");
         }
         let statement = Statement { describe: false, ..statement };
-        self.open.journal.push(statement, input.map(BytesMut::freeze), exchange.digest);
+        self.open.journal.push(statement, input, exchange.digest);
     }
 }

@@ -7,6 +7,7 @@ use crate::core::turn::Context;
 use crate::sql::begins_with;
 use crate::storage::postgres::pipeline::{Capture, Pipeline};
 use crate::storage::postgres::plans::plan_cache_mode;
+use crate::storage::postgres::session::{FIRST_MARKER, LAST_MARKER, MARKER_CHANNEL};
 use crate::storage::postgres::values::{array, seed_text, time_text};
 
 /// The names and the values of settings, as arrays.
@@ -14,6 +15,13 @@ fn arrays(plans: Option<(&str, &str)>, settings: &[(String, String)]) -> (String
     let settings =
         plans.into_iter().chain(settings.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     (array(settings.clone().map(|(name, _)| name)), array(settings.map(|(_, value)| value)))
+}
+
+/// Sends a marker to the request's client, if that wants to recognize its own notifications.
+fn mark(pipeline: &mut Pipeline, request: &Request, marker: &str) {
+    if let Some((_, channel)) = request.settings.iter().find(|(name, _)| name == MARKER_CHANNEL) {
+        pipeline.execute("mark", &[Some(channel), Some(marker)], Capture::Nothing);
+    }
 }
 
 impl Applier {
@@ -40,13 +48,13 @@ impl Applier {
             &[Some(&time), Some(&seed), Some(&names), Some(&values)],
             Capture::Nothing,
         );
+        mark(pipeline, request, FIRST_MARKER);
         // A script has a transaction of its own, in which all constraints have their initial mode.
         if has_deferred && script.is_none() {
             pipeline.execute("defer", &[], Capture::Nothing);
         }
         let capture = if wanted || request.name.is_some() { Capture::Rows } else { Capture::Tag };
-        let redefines = request.redefines();
-        if redefines {
+        if request.redefines() {
             pipeline.execute("note", &[], Capture::Nothing);
         }
         let mut settings = &request.settings;
@@ -78,12 +86,17 @@ impl Applier {
                 pipeline.execute("unlimited", &[], Capture::Nothing);
             }
         }
-        if redefines {
+        self.end_request(pipeline, request, has_deferred);
+    }
+
+    fn end_request(&self, pipeline: &mut Pipeline, request: &Request, has_deferred: bool) {
+        if request.redefines() {
             pipeline.execute("warn", &[], Capture::Notices);
         }
         if has_deferred || self.has_failed_late {
             pipeline.execute("immediate", &[], Capture::Nothing);
         }
+        mark(pipeline, request, LAST_MARKER);
         if self.savepoints {
             // If the next request fails, the session waits with the settings of this one.
             pipeline.execute("no idle limit", &[], Capture::Nothing);
