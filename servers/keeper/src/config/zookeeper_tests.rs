@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::Config;
 use super::flags::Flags;
+use crate::import::{Checks, Source};
 use crate::server::Limits;
 use crate::storage::{Directory, Options};
 
@@ -179,4 +180,25 @@ fn an_unsupported_security_setting_has_its_own_warning() {
         assert!(warnings(format!("{key}=true")).contains(&format!("{key} is not supported")), "{key}");
         assert!(!warnings(format!("{key}=false")).contains("not supported"), "{key}");
     }
+}
+
+#[test]
+fn only_a_command_that_imports_starts_in_zookeepers_directory() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let [data, logs, other] = ["data", "logs", "other"].map(|name| folder.path().join(name));
+    for directory in [&data, &logs] {
+        fs::create_dir_all(directory.join("version-2")).expect("created");
+    }
+    let text = format!("dataDir={}\ndataLogDir={}\ndigest.enabled=false", data.display(), logs.display());
+    let file = write(&folder, "zoo.cfg", &text);
+    let matches = super::PROFILE.command::<Flags>().get_matches_from(["keeperd", "--config", &file]);
+    let startup = |imports| Config::from_sources(&matches, [].into(), imports).expect("valid");
+    assert_eq!(startup(false).config.server.data_dir, data);
+    assert_eq!(startup(true).config.server.data_dir, data.join("keeperd"));
+    let checks = Checks { compares_digest: false, requires_log: true };
+    assert_eq!(startup(true).source, Some(Source { data_dir: data, log_dir: logs, checks }));
+    let elsewhere =
+        parse(&["--config", &file, "--data-dir", &other.display().to_string()], &[]).expect("valid");
+    assert_eq!(elsewhere.server.data_dir, other);
+    assert!(elsewhere.warnings.iter().any(|warning| warning.contains("is not imported")));
 }

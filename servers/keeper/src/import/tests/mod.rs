@@ -1,5 +1,6 @@
 //! Imports of directories that are intact, torn, or damaged.
 
+mod recorded;
 pub(super) mod writer;
 
 use std::fs;
