@@ -14,6 +14,13 @@ pub const MAX_BATCH: usize = 900 * 1024;
 /// The maximum number of requests in a batch, all of which share a transaction.
 pub const MAX_REQUESTS: usize = 128;
 
+/// The setting with the pragmas of SQLite that differ from their defaults. No setting of PostgreSQL has such a name.
+pub const PRAGMAS: &str = "sqlite pragmas";
+
+/// The setting with which a request fails where its result would differ from that of a plain SQLite. Older versions
+/// lack these checks, so a request has it only once all servers are upgraded.
+pub const SQLITE_CHECKS: &str = "sqlite checks";
+
 /// The prefix of every batch. A znode without it is foreign.
 const MAGIC: &[u8] = b"sequel";
 const FORMAT: u8 = 2;
@@ -21,6 +28,9 @@ const FORMAT: u8 = 2;
 /// The format of a batch with a turn. A version without turns stops at it, where it would skip an unknown kind of
 /// request.
 const FORMAT_WITH_TURNS: u8 = 3;
+
+/// The format of a batch with [`PRAGMAS`]. An older version stops at it, where it would ignore them.
+const FORMAT_WITH_PRAGMAS: u8 = 4;
 
 /// Statements that leave state in their transaction which a later request could observe: an enum value that
 /// is not yet usable, a savepoint, a cursor, or a notification, since PostgreSQL merges identical ones.
@@ -121,6 +131,22 @@ impl Request {
         matches!(self.work, Work::Statements(_) | Work::Turn(_) | Work::Script(_))
     }
 
+    /// Whether any of its statements runs with [`PRAGMAS`].
+    #[must_use]
+    pub fn has_pragmas(&self) -> bool {
+        let has = |settings: &Vec<(String, String)>| settings.iter().any(|(name, _)| name == PRAGMAS);
+        match &self.work {
+            Work::Script(script) => script.contexts.values().filter_map(|own| own.settings.as_ref()).any(has),
+            _ => has(&self.settings),
+        }
+    }
+
+    /// Whether it has [`SQLITE_CHECKS`].
+    #[must_use]
+    pub fn has_sqlite_checks(&self) -> bool {
+        self.settings.iter().any(|(name, _)| name == SQLITE_CHECKS)
+    }
+
     /// Whether it changes nothing.
     #[must_use]
     pub const fn is_barrier(&self) -> bool {
@@ -186,7 +212,7 @@ impl Batch {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        bytes.push(if self.turn().is_some() { FORMAT_WITH_TURNS } else { FORMAT });
+        bytes.push(self.format());
         postcard::to_extend(self, bytes).expect("encoding to memory cannot fail")
     }
 
@@ -198,10 +224,21 @@ impl Batch {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (&format, rest) =
             bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(DecodeError::Foreign)?;
-        if format > FORMAT_WITH_TURNS {
+        if format > FORMAT_WITH_PRAGMAS {
             return Err(DecodeError::Newer(format));
         }
         postcard::from_bytes(rest).map_err(|_| DecodeError::Foreign)
+    }
+
+    /// The oldest format whose readers execute it correctly.
+    fn format(&self) -> u8 {
+        if self.requests.iter().any(|request| request.has_pragmas()) {
+            FORMAT_WITH_PRAGMAS
+        } else if self.turn().is_some() {
+            FORMAT_WITH_TURNS
+        } else {
+            FORMAT
+        }
     }
 }
 
@@ -230,13 +267,18 @@ mod tests {
         assert_eq!(Batch::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Foreign));
         assert_eq!(Batch::decode(b""), Err(DecodeError::Foreign));
         assert_eq!(Batch::decode(b"sequel"), Err(DecodeError::Foreign));
-        assert_eq!(Batch::decode(b"sequel\x04..."), Err(DecodeError::Newer(4)));
+        assert_eq!(Batch::decode(b"sequel\x05..."), Err(DecodeError::Newer(5)));
     }
 
     #[test]
-    fn only_a_turn_has_the_format_that_stops_older_versions() {
-        for (work, format) in [(Work::Statements(Vec::new()), 2), (Work::Turn("ann".to_owned()), 3)] {
-            let requests = vec![Arc::new(Request { work, ..Request::default() })];
+    fn only_turns_and_pragmas_have_formats_that_stop_older_versions() {
+        for (work, setting, format) in [
+            (Work::Statements(Vec::new()), "TimeZone", 2),
+            (Work::Turn("ann".to_owned()), "TimeZone", 3),
+            (Work::Statements(Vec::new()), PRAGMAS, 4),
+        ] {
+            let settings = vec![(setting.to_owned(), String::new())];
+            let requests = vec![Arc::new(Request { name: None, settings, work })];
             let batch = Batch { sender: 1, number: 1, time: 0, seed: 0, requests };
             assert_eq!(batch.encode()[MAGIC.len()], format);
             assert_eq!(Batch::decode(&batch.encode()), Ok(batch));

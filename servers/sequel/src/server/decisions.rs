@@ -24,6 +24,9 @@ enum Stored {
     Abort,
     Inline(Bytes),
     Parts(usize),
+    // The same for a script with pragmas. An older version stops at these, where it would ignore the pragmas.
+    InlineWithPragmas(Bytes),
+    PartsWithPragmas(usize),
 }
 
 /// Why a decision is not known.
@@ -62,8 +65,8 @@ async fn decode(
 ) -> Result<Decision, DecisionError> {
     let script = match postcard::from_bytes(data)? {
         Stored::Abort => return Ok(Decision::Abort),
-        Stored::Inline(script) => script.into(),
-        Stored::Parts(count) => {
+        Stored::Inline(script) | Stored::InlineWithPragmas(script) => script.into(),
+        Stored::Parts(count) | Stored::PartsWithPragmas(count) => {
             let mut script = Vec::new();
             for index in 0..count {
                 let part = session.read(&part_path(root, position, index)).await?;
@@ -110,13 +113,17 @@ pub(super) async fn propose(
     let stored = match &decision {
         Decision::Abort => Stored::Abort,
         Decision::Commit(request) => match postcard::to_allocvec(request)? {
+            script if script.len() <= MAX_INLINE && request.has_pragmas() => {
+                Stored::InlineWithPragmas(script.into())
+            }
             script if script.len() <= MAX_INLINE => Stored::Inline(script.into()),
             script => {
                 // A part from an earlier attempt has the same content.
                 for (index, part) in script.chunks(MAX_BATCH).enumerate() {
                     session.create(&part_path(root, position, index), part).await?;
                 }
-                Stored::Parts(script.len().div_ceil(MAX_BATCH))
+                let count = script.len().div_ceil(MAX_BATCH);
+                if request.has_pragmas() { Stored::PartsWithPragmas(count) } else { Stored::Parts(count) }
             }
         },
     };

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::servers::{self, ServerInfo};
 use super::upgrades::Upgrades;
 use super::{Event, Status, admission, roles};
-use crate::core::request::{Request, Work};
+use crate::core::request::{Request, SQLITE_CHECKS, Work};
 use crate::core::turn::{Fill, Grant, OpenTurn};
 use crate::core::{Answer, Reply};
 use crate::storage::postgres::EXACT;
@@ -102,19 +102,24 @@ impl Orderer {
         result.map_err(|server| not_upgraded(what, &server))
     }
 
-    /// Removes the setting that an older server would ignore, while there is one.
-    async fn downgrade(&self, request: &mut Request) {
-        if let Some(at) = request.settings.iter().position(|(name, _)| name == EXACT)
-            && self.check_upgraded(EXACT).await.is_err()
-        {
-            request.settings.remove(at);
+    /// Refuses a request that may not be ordered. While there is an older server, it also removes the optional
+    /// settings that this server would ignore.
+    async fn admit(&self, request: &mut Request) -> Result<(), Answer> {
+        let is_optional = |(name, _): &(String, String)| name == EXACT || name == SQLITE_CHECKS;
+        if request.has_pragmas() || request.settings.iter().any(is_optional) {
+            match self.check_upgraded("a session that has changed a pragma can write").await {
+                Err(Answer::Reply(_)) if !request.has_pragmas() => {
+                    request.settings.retain(|own| !is_optional(own))
+                }
+                checked => checked?,
+            }
         }
+        self.check_roles(request).await
     }
 
     /// Replicates a request, and returns its local result.
     pub async fn order(&self, mut request: Request) -> Answer {
-        self.downgrade(&mut request).await;
-        if let Err(refusal) = self.check_roles(&request).await {
+        if let Err(refusal) = self.admit(&mut request).await {
             return refusal;
         }
         let (reply, answer) = oneshot::channel();
@@ -142,8 +147,7 @@ impl Orderer {
 
     /// Replicates the writes of a turn, and returns their local result.
     pub(super) async fn fill(&self, turn: Turn, mut fill: Fill) -> Answer {
-        self.downgrade(&mut fill.request).await;
-        if let Err(refusal) = self.check_roles(&fill.request).await {
+        if let Err(refusal) = self.admit(&mut fill.request).await {
             return refusal;
         }
         // If the owner has stopped, the answer says so.

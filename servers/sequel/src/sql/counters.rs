@@ -12,8 +12,8 @@ pub const COUNTERS: &[&str] = &["last_insert_rowid", "changes", "total_changes"]
 pub fn unknown_counter(function: &str) -> Message {
     let message = format!("{function}() does not know the writes of earlier messages: use RETURNING");
     Message::error("55000", message).hint(
-        "Another connection writes for all clients. Use RETURNING or the row count, or send both \
-         statements in one message.",
+        "Another connection writes for all clients. Use RETURNING or the row count. last_insert_rowid() and \
+         changes() work after a write in the same transaction.",
     )
 }
 
@@ -34,6 +34,15 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
+    fn knows(&self, counter: &str) -> bool {
+        match counter {
+            "last_insert_rowid" => self.has_inserted,
+            "changes" => self.has_changed,
+            // `total_changes()` refers to all writes of the session.
+            _ => false,
+        }
+    }
+
     /// Checks the next statement.
     pub(crate) fn check(&mut self, tokens: &Tokens<'_>) -> Result<(), Message> {
         // A trigger or a view calls its functions later. A default does so before its own row is inserted.
@@ -48,7 +57,7 @@ impl Counters {
                 |name: &&&str| tokens.text(at + 1) == "(" && tokens.unquoted(at).eq_ignore_ascii_case(name);
             if let Some(name) = COUNTERS.iter().find(is_called)
                 && tokens.text(at + 2) == ")"
-                && !(if *name == COUNTERS[0] { self.has_inserted } else { self.has_changed })
+                && !self.knows(name)
             {
                 return Err(unknown_counter(name));
             }
@@ -72,6 +81,7 @@ mod tests {
             ("UPDATE t SET n = Changes()", false),
             ("UPDATE t SET n = \"CHANGES\"()", false),
             ("CREATE TABLE line (cart DEFAULT (last_insert_rowid()))", false),
+            ("DELETE FROM t; SELECT total_changes()", false),
             ("SELECT total_changes(); DELETE FROM t", false),
             ("INSERT INTO cart DEFAULT VALUES; INSERT INTO line VALUES (last_insert_rowid())", true),
             ("INSERT INTO cart DEFAULT VALUES RETURNING last_insert_rowid()", true),

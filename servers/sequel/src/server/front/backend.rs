@@ -8,7 +8,7 @@ use tracing::debug;
 
 use crate::sql::Dialect;
 use crate::storage::postgres::{self, Address, Connected};
-use crate::storage::sqlite::Sessions;
+use crate::storage::sqlite::{Sessions, Settings};
 use crate::storage::stream::Stream;
 use crate::wire::{Body, Frame, Message};
 
@@ -41,8 +41,9 @@ impl Backend {
                 })
             }
             Self::Sqlite(sessions) => {
+                let settings = Settings::at_startup(settings)?;
                 let open = || -> io::Result<UnixStream> {
-                    let stream = sessions.open()?;
+                    let stream = sessions.open(settings)?;
                     stream.set_nonblocking(true)?;
                     UnixStream::from_std(stream)
                 };

@@ -198,8 +198,10 @@ impl Front {
         }
         session.on_startup(&settings);
         settings.retain(|(name, _)| !matches!(name.as_str(), "user" | "database" | "replication"));
-        settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
-        settings.push((super::locks::CALLER.to_owned(), "ask".to_owned()));
+        if let Backend::Postgres(_) = backend {
+            settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
+            settings.push((super::locks::CALLER.to_owned(), "ask".to_owned()));
+        }
         let connected = backend.open(&settings).await?;
         let is_superuser = || connected.greeting.iter().any(|frame| frame.body() == b"is_superuser\0on\0");
         if matches!((backend, session.rights), (Backend::Postgres(_), Rights::Read)) && is_superuser() {

@@ -26,11 +26,11 @@ fn notices_come_once() {
 #[test]
 fn session_statements_run_locally_after_the_write() {
     let mut conversation = Conversation::new();
-    conversation.query("LISTEN a; SET TimeZone = 'UTC'; INSERT INTO t VALUES (1)");
+    conversation.query("UNLISTEN a; SET TimeZone = 'UTC'; INSERT INTO t VALUES (1)");
     assert_eq!((conversation.ordered().len(), conversation.database_got().as_str()), (1, ""));
     conversation.answer(false, &["C"]);
     let sent = frames(&mut conversation.0.to_database).remove(0);
-    assert_eq!(Body(sent.body()).text(), Ok("LISTEN a;SET TimeZone = 'UTC'"));
+    assert_eq!(Body(sent.body()).text(), Ok("UNLISTEN a;SET TimeZone = 'UTC'"));
     conversation.database("CC", Some(b'I'));
     assert_eq!(conversation.client_got(), "CCCZ");
     // A setting that the database has rolled back is reapplied.

@@ -34,7 +34,8 @@ impl Session {
             self.state = State::Closing(group);
             return;
         }
-        if let Some(refusal) = self.denial(Action::Order).or_else(|| group.not_one_transaction()) {
+        let refusal = self.denial(Action::Order).or_else(|| group.not_one_transaction());
+        if let Some(refusal) = refusal.or_else(|| self.sqlite_refusal(&group)) {
             return self.fail(&group, &refusal.bytes());
         }
         // Reject an oversized text before analysing it.
@@ -227,6 +228,9 @@ impl Session {
         request.name = self.settings.request.take();
         if request.name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request is longer than {MAX_NAME} bytes")));
+        }
+        if self.dialect == Dialect::Sqlite {
+            self.sqlite.complete(request);
         }
         if self.settings.is_strict() && request.redefines() {
             request.settings.push(("sequel.strict".to_owned(), "on".to_owned()));

@@ -165,7 +165,7 @@ impl Session {
             self.end();
         } else if message.body().starts_with(b"default_transaction_read_only\0") {
             parameter_status(&mut self.to_client, "default_transaction_read_only", "off");
-        } else {
+        } else if !self.sqlite.on_parameter(message) {
             self.to_client.put_slice(message.bytes());
         }
     }

@@ -14,7 +14,7 @@ use super::effects::Route;
 use super::group::{End, Group, query};
 use super::listener::Listener;
 use super::locks::SessionLocks;
-use super::open::{Open, Steps};
+use super::open::{Open, SqliteState, Steps};
 use super::relay::Relay;
 use super::rights::{Action, Rights, permission_denied};
 use super::settings::{Reads, Settings};
@@ -63,6 +63,7 @@ pub(super) struct Session {
     pub(super) is_named: bool,
     pub(super) open: Open,
     pub(super) locks: SessionLocks,
+    pub(super) sqlite: SqliteState,
     pub(super) turn_command: Option<Command>,
     /// Whether the next transaction takes its turn before it reads.
     pub(super) takes_turn_early: bool,
@@ -125,6 +126,7 @@ impl Session {
             is_named: false,
             open: Open::default(),
             locks: SessionLocks::default(),
+            sqlite: SqliteState::default(),
             turn_command: None,
             takes_turn_early: false,
             has_drawn: false,
@@ -389,6 +391,7 @@ impl Session {
     /// Handles an error sent to the client, which in PostgreSQL rolls back everything since the last `Sync`.
     pub(super) fn on_error(&mut self) {
         self.later_transactions.clear();
+        self.sqlite.expects_rollback = true;
         if std::mem::take(&mut self.has_flushed_write) {
             let text = "the writes whose results were fetched before this error stay committed";
             warning(text.to_owned()).put(&mut self.to_client);

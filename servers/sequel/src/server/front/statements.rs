@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use bytes::BytesMut;
 
 use crate::sql::{
-    Catalog, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, Write, bypasses_read_only,
+    Catalog, Control, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, Write, bypasses_read_only,
     has_clock_word, kind, name, needs_catalog, pin_types, split, unescaped, with_lock_wrappers, write,
 };
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frontend};
@@ -34,6 +34,8 @@ pub(super) struct Prepared {
     pub(super) kind: Kind,
     class: OnceLock<Class>,
     has_clock_word: OnceLock<bool>,
+    /// What it is, if it controls a transaction or a session of SQLite.
+    pub(super) control: Option<Control>,
     pub(super) copies_in: bool,
     pub(super) access_mode: Option<AccessMode>,
     /// Whether it calls a function that may change settings of the session.
@@ -111,6 +113,7 @@ impl Prepared {
             kind,
             class: OnceLock::new(),
             has_clock_word: OnceLock::new(),
+            control: None,
             original: None,
             copies_in: false,
             access_mode: None,
@@ -137,7 +140,10 @@ impl Prepared {
     /// What it does to an open transaction.
     pub(super) fn class(&self) -> &Class {
         let sets_mode = self.access_mode.is_some_and(|mode| !mode.of_session);
-        self.class.get_or_init(|| Class::of(&self.kind, sets_mode, &self.executed_tokens()))
+        self.class.get_or_init(|| {
+            let savepoint = self.control.as_ref().and_then(Class::of_savepoint);
+            savepoint.unwrap_or_else(|| Class::of(&self.kind, sets_mode, &self.executed_tokens()))
+        })
     }
 
     fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
@@ -292,6 +298,7 @@ impl Statements {
         let mut prepared = Prepared {
             access_mode,
             original,
+            control: (self.dialect == Dialect::Sqlite).then(|| Control::of(&tokens)).flatten(),
             copies_in: its_kind == Kind::Write && tokens.is(0, "copy"),
             may_set: calls_unknown(&tokens),
             needs_catalog: needs_catalog(&tokens),

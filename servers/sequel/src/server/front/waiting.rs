@@ -90,7 +90,7 @@ async fn begin_wait(
 ) -> io::Result<Result<Wait, Answer>> {
     const NAME: &str = "sequeld";
     if session.dialect == Dialect::Sqlite {
-        return Ok(Ok(Wait::new(session.locks.expected, [None, None], None)));
+        return Ok(Ok(Wait::new(session.locks.expected, [session.sqlite.lock_timeout, None], None)));
     }
     let mut out = BytesMut::new();
     // Unlike a query, these take no snapshot.

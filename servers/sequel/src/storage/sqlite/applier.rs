@@ -9,6 +9,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle, OptionalExtension as _, ffi};
 use tokio::sync::{mpsc, oneshot};
 
+use super::checks::Checks;
 use super::deferred::{self, CommitGuard};
 use super::functions::{self, RequestContext};
 use super::guard::{Guard, Purpose};
@@ -18,6 +19,9 @@ use crate::core::{Failure, Outcome, Standing, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Interrupter};
 
 /// sequeld's own tables. Every copy of the database includes them, and so can seed another server.
+///
+/// The rowid of the one row of `_sequel_log` is the *data version*: the logical time of the last write that has
+/// succeeded. Older versions could not adopt a table with a further column.
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS _sequel_log (log TEXT NOT NULL, position INTEGER NOT NULL, time INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS _sequel_senders (sender INTEGER PRIMARY KEY, number INTEGER NOT NULL);
@@ -166,11 +170,13 @@ fn work(
     let refuse = |error| refusal(path, &error);
     // Declared first, so that it is released last.
     let _lock = Lock::take(path)?;
-    let (connection, guard, present) = open(path).map_err(refuse)?;
+    let (mut connection, guard, present) = open(path).map_err(refuse)?;
+    let checks = Checks::new(&present);
+    checks.install(&mut connection).map_err(refuse)?;
     let identity = identity(&connection).map_err(refuse)?;
     let other = deferred::attach(&connection).map_err(refuse)?;
     let commit_guard = CommitGuard::new(&other).map_err(refuse)?;
-    let mut writer = Writer::new(&connection, commit_guard, guard, present).map_err(refuse)?;
+    let mut writer = Writer::new(&connection, commit_guard, guard, present, checks).map_err(refuse)?;
     let file = file(path);
     if let Some(opened) = opened.take() {
         let _ = opened.send(Ok((identity, connection.get_interrupt_handle())));

@@ -27,7 +27,7 @@ impl Client {
     }
 
     pub(super) fn begin(sessions: &Sessions) -> (Self, Vec<String>) {
-        let stream = sessions.open().expect("a session");
+        let stream = sessions.open(super::Settings::new()).expect("a session");
         stream.set_read_timeout(Some(std::time::Duration::from_secs(30))).expect("a socket");
         let mut client = Self { stream, input: BytesMut::new(), out: BytesMut::new() };
         let first = client.answers();

@@ -55,7 +55,8 @@ pub(super) fn replace(
     }
     for &(word, name) in WORDS {
         let clock = clock.clone();
-        connection.create_scalar_function(word, 0, VOLATILE, move |_| clock.compute(name, &[clock.now()]))?;
+        connection
+            .create_scalar_function(word, 0, VOLATILE, move |_| clock.compute(name, &[clock.time()]))?;
     }
     connection.create_scalar_function("timediff", 2, CONSTANT, move |context| {
         let mut arguments = values(context);
@@ -68,6 +69,11 @@ pub(super) fn replace(
     })
 }
 
+/// Whether the function with this name understands `'now'`.
+pub(super) fn is_date_function(name: &str) -> bool {
+    FUNCTIONS.iter().map(|(own, _)| *own).chain(["timediff"]).any(|own| own.eq_ignore_ascii_case(name))
+}
+
 fn values(context: &Context<'_>) -> Vec<Value> {
     (0..context.len()).map(|index| owned(context.get_raw(index))).collect()
 }
@@ -77,7 +83,13 @@ fn is(value: &Value, keywords: &[&str]) -> bool {
 }
 
 impl Clock {
+    /// The value of `'now'`. SQLite restricts its use, unlike that of `CURRENT_TIMESTAMP`.
     fn now(&self) -> Value {
+        self.present.lock().has_read_now = true;
+        self.time()
+    }
+
+    fn time(&self) -> Value {
         Value::Text(times::timestamp_text(self.present.lock().time))
     }
 

@@ -7,7 +7,7 @@ use squawk_lexer::TokenKind;
 use super::casts;
 use super::tags::Tag;
 use super::turns::Resume;
-use crate::sql::{Dialect, Tokens};
+use crate::sql::{Control, Dialect, Tokens, are_transaction_modes};
 
 /// A session's way to execute a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,12 +19,7 @@ pub(super) enum Command {
     },
     /// There is no statement.
     Empty,
-    Begin,
-    Commit,
-    Rollback,
-    Savepoint(String),
-    Release(String),
-    RollbackTo(String),
+    Control(Control),
     /// Sets a value; for the transaction only if `local`.
     Set {
         name: String,
@@ -72,17 +67,26 @@ impl Command {
     /// Classifies a statement.
     pub(super) fn of(sql: &str) -> Self {
         let tokens = Tokens::in_dialect(Dialect::Sqlite, sql);
+        match Control::of(&tokens) {
+            Some(Control::BusyTimeout(milliseconds)) => {
+                let value = milliseconds.map_or_else(|| "NULL".to_owned(), |value| value.to_string());
+                return Self::Query {
+                    sql: format!("SELECT sequel_busy_timeout({value}) AS timeout"),
+                    tag: Tag::Rows,
+                };
+            }
+            Some(control) => return Self::Control(control),
+            None => {}
+        }
         let first = tokens.text(0).to_ascii_lowercase();
         match first.as_str() {
             "" => Self::Empty,
-            "begin" | "start" => Self::Begin,
-            "commit" | "end" => Self::Commit,
-            "rollback" if tokens.have(&["to"]) => Self::RollbackTo(name(&tokens, tokens.len() - 1)),
-            "rollback" | "abort" => Self::Rollback,
-            "savepoint" => Self::Savepoint(name(&tokens, 1)),
-            "release" => Self::Release(name(&tokens, tokens.len() - 1)),
+            "pragma" if asks_for_wal(&tokens) => {
+                Self::Query { sql: "SELECT 'wal' AS journal_mode".to_owned(), tag: Tag::Rows }
+            }
             "set" => set(&tokens),
             "reset" if tokens.is(1, "all") => Self::Reset(None),
+            "reset" if tokens.is(1, "role") || tokens.is(2, "authorization") => Self::Nothing("RESET"),
             "reset" => Self::Reset(Some(setting(&tokens, 1).0)),
             "show" => {
                 let name = setting(&tokens, 1).0;
@@ -93,7 +97,7 @@ impl Command {
                 );
                 Self::Query { sql, tag: Tag::Other("SHOW".to_owned()) }
             }
-            "discard" => {
+            "discard" if tokens.is_one_of(1, &["all", "plans", "sequences", "temp", "temporary"]) => {
                 let what = tokens.text(1).to_ascii_uppercase();
                 Self::Discard { all: what == "ALL", what }
             }
@@ -114,6 +118,14 @@ impl Command {
             _ => Self::Query { sql: translate(sql, &tokens), tag: Tag::of(sql) },
         }
     }
+}
+
+/// Whether a pragma reads the journal mode, or sets the one that every database has.
+fn asks_for_wal(tokens: &Tokens<'_>) -> bool {
+    let rest: String = (1..tokens.len()).map(|at| literal(tokens.text(at))).collect();
+    ["journal_mode", "journal_mode=wal", "journal_mode(wal)"]
+        .iter()
+        .any(|own| own.eq_ignore_ascii_case(&rest))
 }
 
 /// `DECLARE name CURSOR FOR query`.
@@ -139,7 +151,7 @@ fn fetch(tokens: &Tokens<'_>) -> Command {
     let last = tokens.len().saturating_sub(1);
     let between = || (1..last).map(|at| tokens.text(at).to_ascii_lowercase());
     if between().any(|word| {
-        ["backward", "prior", "first", "last", "absolute", "relative", "-"].contains(&word.as_str())
+        ["backward", "prior", "first", "last", "absolute", "relative", "-", "0"].contains(&word.as_str())
     }) {
         return Command::Refused("cursor can only scan forward", "Use FETCH FORWARD.");
     }
@@ -181,12 +193,25 @@ fn setting(tokens: &Tokens<'_>, at: usize) -> (String, usize) {
 
 fn set(tokens: &Tokens<'_>) -> Command {
     let local = tokens.is(1, "local");
-    let start = if local || tokens.is(1, "session") && !tokens.is(2, "characteristics") { 2 } else { 1 };
-    if tokens.is_one_of(start, &["transaction", "characteristics", "constraints", "role"])
-        || tokens.is_one_of(1, &["session"]) && tokens.is_one_of(2, &["characteristics", "authorization"])
-    {
-        // Every transaction is one snapshot, and there is one role.
-        return Command::Nothing("SET");
+    let start = 1 + usize::from(local || tokens.is(1, "session"));
+    let is_default = tokens.is_one_of(tokens.len() - 1, &["default", "none"]);
+    match setting(tokens, start).0.as_str() {
+        // Every transaction is serializable, and the front end enforces its access mode.
+        _ if tokens.is(start, "transaction") && are_transaction_modes(tokens, start + 1) => {
+            return Command::Nothing("SET");
+        }
+        "characteristics" if are_transaction_modes(tokens, start + 3) => return Command::Nothing("SET"),
+        "role" | "authorization" if is_default => return Command::Nothing("SET"),
+        "role" | "authorization" => {
+            return Command::Refused("SQLite has no roles", "Log in as a user that may only read.");
+        }
+        "constraints" => {
+            return Command::Refused(
+                "SET CONSTRAINTS is not supported with SQLite",
+                "Use PRAGMA defer_foreign_keys.",
+            );
+        }
+        _ => {}
     }
     let (name, mut at) = setting(tokens, start);
     if tokens.is(at, "to") || tokens.kind(at) == TokenKind::Eq {
@@ -248,7 +273,7 @@ fn with_functions(sql: &str, tokens: &Tokens<'_>) -> String {
 fn is_function(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.is_one_of(at, FUNCTIONS) && tokens.is(0, "select") && (at == 0 || !tokens.is(at - 1, "as"))
         // A table may have a column or an alias of this name.
-        && (!tokens.is(at, "user") || !tokens.have(&["from"]))
+        && !tokens.have(&["from"])
 }
 
 #[cfg(test)]
@@ -268,12 +293,15 @@ mod tests {
         };
         for (sql, command) in [
             ("", Command::Empty),
-            ("BEGIN READ ONLY", Command::Begin),
-            ("START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", Command::Begin),
-            ("end", Command::Commit),
-            ("ABORT", Command::Rollback),
-            ("ROLLBACK TO SAVEPOINT \"A b\"", Command::RollbackTo("A b".to_owned())),
-            ("RELEASE SAVEPOINT a", Command::Release("a".to_owned())),
+            ("BEGIN READ ONLY", Command::Control(Control::Begin)),
+            (
+                "START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+                Command::Control(Control::Begin),
+            ),
+            ("end", Command::Control(Control::Commit)),
+            ("ABORT", Command::Control(Control::Rollback)),
+            ("ROLLBACK TO SAVEPOINT \"A b\"", Command::Control(Control::RollbackTo("a b".to_owned()))),
+            ("RELEASE SAVEPOINT a", Command::Control(Control::Release("a".to_owned()))),
             ("SET application_name = 'my app'", set("application_name", Some("my app"), false)),
             ("SET LOCAL my.own TO 5", set("my.own", Some("5"), true)),
             ("SET SESSION search_path TO a, b", set("search_path", Some("a, b"), false)),
@@ -298,8 +326,8 @@ mod tests {
             ("select current_user, 'current_user'", query("select current_user(), 'current_user'")),
             ("SELECT current_schema()", query("SELECT current_schema()")),
             (
-                "SELECT a AS current_user, t.current_role, user FROM t",
-                query("SELECT a AS current_user, t.current_role, user FROM t"),
+                "SELECT a AS current_user, t.current_role, session_user, user FROM t",
+                query("SELECT a AS current_user, t.current_role, session_user, user FROM t"),
             ),
         ] {
             assert_eq!(Command::of(sql), command, "{sql}");

@@ -29,6 +29,12 @@ const TEXTS: &[(&str, &str)] = &[
     ("too many", "54000"),
 ];
 
+impl From<rusqlite::Error> for Message {
+    fn from(error: rusqlite::Error) -> Self {
+        message(&error)
+    }
+}
+
 /// An error as clients of PostgreSQL know it.
 pub(super) fn message(error: &rusqlite::Error) -> Message {
     let (failure, text) = match error {

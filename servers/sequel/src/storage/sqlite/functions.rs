@@ -24,12 +24,21 @@ pub(super) struct State {
     random: u64,
     /// The rows that the request has changed up to this statement.
     pub(super) changes: i64,
+    /// Whether a date function has used `'now'`.
+    pub(super) has_read_now: bool,
 }
 
 impl RequestContext {
     /// A request begins.
     pub(super) fn begin(&self, moment: Moment) {
-        *self.lock() = State { time: moment.time, random: moment.seed, changes: 0 };
+        *self.lock() = State { time: moment.time, random: moment.seed, ..State::default() };
+    }
+
+    /// Runs a query that leaves the request's random values untouched. Also returns whether it has used `'now'`.
+    pub(super) fn probe<T>(&self, query: impl FnOnce() -> T) -> (T, bool) {
+        let before = std::mem::take(&mut *self.lock());
+        let result = query();
+        (result, std::mem::replace(&mut *self.lock(), before).has_read_now)
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {

@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::{Connection, Statement};
 
-use crate::sql::{Dialect, Tokens};
+use super::checks::Usage;
+use crate::sql::{Dialect, Tokens, WRITE_PRAGMAS};
 use crate::wire::Message;
 
 const FEATURE_NOT_SUPPORTED: &str = "0A000";
@@ -47,7 +48,6 @@ const LOCAL: &[&str] = &[
     "journal_mode",
     "schema_version",
     "data_version",
-    "foreign_keys",
     "synchronous",
     "auto_vacuum",
 ];
@@ -81,6 +81,8 @@ pub(super) enum Purpose {
 pub(super) struct Guard {
     on: Arc<AtomicBool>,
     reason: Reason,
+    /// What the statement that is being prepared may do.
+    usage: Arc<Mutex<Usage>>,
 }
 
 /// Why a statement was rejected. SQLite itself reports only "not authorized", or drops the code.
@@ -108,7 +110,7 @@ impl Guard {
 
     /// Guards a further connection of the same thread.
     pub(super) fn extend_to(&self, connection: &mut Connection, purpose: Purpose) -> rusqlite::Result<()> {
-        let Self { on, reason } = self.clone();
+        let Self { on, reason, usage } = self.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             if !on.load(Ordering::Relaxed) {
                 return Authorization::Allow;
@@ -119,6 +121,7 @@ impl Guard {
                 // ANALYZE skips this table.
                 return Authorization::Ignore;
             }
+            usage.lock().unwrap_or_else(PoisonError::into_inner).note(&context);
             match violation(&context, purpose) {
                 None => Authorization::Allow,
                 Some(message) => {
@@ -127,6 +130,17 @@ impl Guard {
                 }
             }
         }))
+    }
+
+    /// Prepares a statement of a client.
+    pub(super) fn prepare<'c>(
+        &self,
+        connection: &'c Connection,
+        sql: &str,
+    ) -> rusqlite::Result<(Statement<'c>, Usage)> {
+        let take = || std::mem::take(&mut *self.usage.lock().unwrap_or_else(PoisonError::into_inner));
+        take();
+        Ok((connection.prepare(sql)?, take()))
     }
 
     /// Whether the next statements are those of clients.
@@ -166,7 +180,7 @@ fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
         AuthAction::Pragma { pragma_name, pragma_value } => {
             let has = |names: &[&str]| names.iter().any(|name| name.eq_ignore_ascii_case(pragma_name));
             let reads = purpose == Purpose::Local
-                && has(LOCAL)
+                && (has(LOCAL) || has(&WRITE_PRAGMAS.map(|(name, _)| name)))
                 && (pragma_value.is_none() || has(&["integrity_check"]));
             let is_internal = has(VIRTUAL_TABLE_PRAGMAS) && pragma_value.is_none();
             if has(SCHEMA) || has(NUMBERS) || reads || is_internal {
@@ -234,11 +248,8 @@ fn is_local_pragma(table: &str) -> bool {
 }
 
 fn refused_pragma(name: &str) -> Message {
-    let hint = if name.to_ascii_lowercase().ends_with("foreign_keys") {
-        "Foreign keys are always enforced, so DROP TABLE runs the ON DELETE actions of the tables that refer to it."
-    } else {
-        "sequeld sets what every server needs; tables can be inspected with PRAGMA table_info and the like."
-    };
+    let hint =
+        "docs/sequeld/sqlite.md lists the pragmas that a session can set, and those that a write can read.";
     Message::error(FEATURE_NOT_SUPPORTED, format!("PRAGMA {name} is not supported")).hint(hint)
 }
 

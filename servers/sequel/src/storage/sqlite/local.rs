@@ -3,16 +3,17 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rusqlite::config::DbConfig;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
 
+use super::checks::Checks;
 use super::functions::{self, RequestContext, VOLATILE};
 use super::guard::{Guard, Purpose, Reason};
-use super::settings::{Settings, server_version};
+use super::settings::{Settings, server_version, unrecognized};
 use super::writer::CREATE_SCRATCH;
 use crate::sql::{COUNTERS, unknown_counter};
 use crate::wire::Message;
@@ -28,6 +29,9 @@ pub(super) struct Shared {
     settings: Arc<Mutex<Settings>>,
     pub(super) present: RequestContext,
     pub(super) guard: Guard,
+    pub(super) checks: Checks,
+    /// When the `statement_timeout` of the running statement expires.
+    deadline: Arc<Mutex<Option<Instant>>>,
     /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
     pub(super) effort: Arc<AtomicI64>,
     /// The id of the session.
@@ -37,16 +41,45 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Starts the `statement_timeout`.
+    pub(super) fn start_timer(&self) {
+        let deadline = self.settings().timeout("statement_timeout").map(|limit| Instant::now() + limit);
+        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
+    }
+
+    /// Whether the statement runs only to find the types of its columns.
+    fn is_trial(&self) -> bool {
+        self.effort.load(Ordering::Relaxed) != i64::MAX
+    }
+
+    /// Whether the running statement has to be interrupted.
+    fn is_spent(&self) -> bool {
+        if self.is_trial() {
+            return self.effort.fetch_sub(1, Ordering::Relaxed) <= 0;
+        }
+        let deadline = *self.deadline.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        if is_late {
+            self.guard
+                .reason()
+                .keep_first(Message::error("57014", "canceling statement due to statement timeout"));
+        }
+        is_late
+    }
+
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Opens a database for reading.
-pub(super) fn open(path: &Path, process: i32) -> rusqlite::Result<(Connection, Shared)> {
+pub(super) fn open(path: &Path, process: i32, settings: Settings) -> rusqlite::Result<(Connection, Shared)> {
+    let present = RequestContext::default();
     let shared = Shared {
-        settings: Arc::new(Mutex::new(Settings::new())),
-        present: RequestContext::default(),
+        settings: Arc::new(Mutex::new(settings)),
+        checks: Checks::new(&present),
+        present,
+        deadline: Arc::default(),
         guard: Guard::default(),
         effort: Arc::new(AtomicI64::new(i64::MAX)),
         process,
@@ -62,7 +95,7 @@ pub(super) fn open_writable(path: &Path, shared: &Shared) -> rusqlite::Result<Co
     let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, shared)?;
     connection.execute_batch(CREATE_SCRATCH)?;
     connection.commit_hook(Some(|| true))?;
-    connection.pragma_update(None, "foreign_keys", true)?;
+    shared.checks.install(&mut connection)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     functions::replace(&connection, &shared.present, &shared.guard.reason())?;
     Ok(connection)
@@ -73,12 +106,8 @@ fn connect(path: &Path, mode: OpenFlags, shared: &Shared) -> rusqlite::Result<Co
     connection.busy_timeout(Duration::from_secs(5))?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     shared.guard.extend_to(&mut connection, Purpose::Local)?;
-    let left = Arc::clone(&shared.effort);
-    let is_spent = move || {
-        let before = left.load(Ordering::Relaxed);
-        before != i64::MAX && left.fetch_sub(1, Ordering::Relaxed) <= 0
-    };
-    connection.progress_handler(INSTRUCTIONS, Some(is_spent))?;
+    let own = shared.clone();
+    connection.progress_handler(INSTRUCTIONS, Some(move || own.is_spent()))?;
     functions::add(&connection, &shared.present)?;
     add(&connection, path, shared.process, shared)?;
     shared.interrupts.lock().unwrap_or_else(PoisonError::into_inner).push(connection.get_interrupt_handle());
@@ -113,11 +142,14 @@ fn add(connection: &Connection, path: &Path, process: i32, shared: &Shared) -> r
 
 fn refuse_counters(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
     for &name in COUNTERS {
-        let (reason, effort) = (shared.guard.reason(), Arc::clone(&shared.effort));
+        let shared = shared.clone();
         connection.create_scalar_function(name, 0, VOLATILE, move |_| {
             // A trial only asks for the type, and the statement may then follow a write in its batch.
-            let is_trial = effort.load(Ordering::Relaxed) != i64::MAX;
-            if is_trial { Ok(0_i64) } else { Err(refuse(&reason, unknown_counter(name))) }
+            if shared.is_trial() {
+                Ok(0_i64)
+            } else {
+                Err(refuse(&shared.guard.reason(), unknown_counter(name)))
+            }
         })?;
     }
     Ok(())
@@ -132,21 +164,28 @@ fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
             match settings.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {
                 Some(value) => Ok(Value::Text(value.to_owned())),
                 None if missing_ok => Ok(Value::Null),
-                None => {
-                    let message = format!("unrecognized configuration parameter \"{name}\"");
-                    Err(refuse(&reason, Message::error("42704", message)))
-                }
+                None => Err(refuse(&reason, unrecognized(&name))),
             }
         })?;
     }
-    let (settings, reason) = (Arc::clone(&shared.settings), shared.guard.reason());
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DIRECTONLY;
+    let own = shared.clone();
+    connection.create_scalar_function("sequel_busy_timeout", 1, flags, move |context| {
+        let mut settings = own.settings();
+        settings.busy_timeout =
+            context.get::<Option<u32>>(0)?.filter(|_| !own.is_trial()).or(settings.busy_timeout);
+        Ok(settings.busy_timeout.unwrap_or(i32::MAX.cast_unsigned()))
+    })?;
+    let own = shared.clone();
     connection.create_scalar_function("set_config", 3, flags, move |context: &mut Context<'_>| {
+        if own.is_trial() {
+            return Ok(String::new());
+        }
         let (name, value) =
             (context.get::<String>(0)?, context.get::<Option<String>>(1)?.unwrap_or_default());
-        let local = context.get::<bool>(2)?;
-        let mut settings = settings.lock().unwrap_or_else(PoisonError::into_inner);
-        settings.set(&name, &value, local).map_err(|message| refuse(&reason, message))
+        own.settings()
+            .set_config(&name, &value, context.get(2)?)
+            .map_err(|message| refuse(&own.guard.reason(), message))
     })
 }
 

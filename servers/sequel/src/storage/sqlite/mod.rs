@@ -7,6 +7,7 @@
 mod applier;
 mod backup;
 mod casts;
+mod checks;
 mod clock;
 mod commands;
 mod compare;
@@ -22,9 +23,11 @@ mod lock;
 mod numeric;
 mod parameters;
 mod portal;
+mod pragmas;
 mod rows;
 mod schema;
 mod session;
+mod session_state;
 mod sessions;
 mod settings;
 mod tags;
@@ -43,4 +46,7 @@ mod client;
 mod session_tests;
 
 pub use applier::Applier;
+pub use pragmas::Pragmas;
+pub use session_state::{LOCK_TIMEOUT, check_session_statement};
 pub use sessions::Sessions;
+pub use settings::Settings;

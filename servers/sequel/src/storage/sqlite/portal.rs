@@ -9,10 +9,11 @@ use bytes::BytesMut;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Statement};
 
+use super::checks::Usage;
 use super::commands::Command;
 use super::local::Shared;
 use super::parameters::Parameters;
-use super::rows::{Columns, Known, size, values};
+use super::rows::{Columns, Known, MAX_RESULT_BYTES, size, values};
 use super::session::{Output, Stop};
 use super::tags::Tag;
 use super::turns::Connections;
@@ -33,6 +34,7 @@ pub(super) struct Prepared<'c> {
     pub(super) command: Command,
     parameters: Parameters,
     known: Known,
+    pub(super) usage: RefCell<Usage>,
     /// The columns, once they were described to the client. They never change afterwards.
     columns: OnceCell<Columns>,
     /// The statement and its connection, unless a portal has it.
@@ -55,6 +57,7 @@ impl<'c> Prepared<'c> {
             command,
             parameters: Parameters::default(),
             known: Known::default(),
+            usage: RefCell::default(),
             columns: OnceCell::new(),
             idle: RefCell::new(None),
             connections,
@@ -74,7 +77,10 @@ impl<'c> Prepared<'c> {
         if let Some((idle, _)) = self.idle.take().filter(|(_, own)| std::ptr::eq(*own, connection)) {
             return Ok(Some(idle));
         }
-        connection.prepare(sql).map(Some).map_err(|error| explain(shared, sql, &error))
+        let (statement, usage) =
+            shared.guard.prepare(connection, sql).map_err(|error| explain(shared, sql, &error))?;
+        self.usage.replace(usage);
+        Ok(Some(statement))
     }
 
     /// The text that SQLite executes.
@@ -87,7 +93,7 @@ impl<'c> Prepared<'c> {
 
     /// The columns of its statement, with types that all of these rows fit.
     fn columns(&self, statement: &Statement<'_>, rows: &[Vec<Value>]) -> Columns {
-        Columns::of(statement, self.known(statement), rows)
+        Columns::of(statement, self.known(statement), Some(rows))
     }
 
     fn known(&self, statement: &Statement<'_>) -> Vec<Option<PgType>> {
@@ -171,6 +177,9 @@ impl<'c> Portal<'c> {
                 return Err(Message::error("25006", message));
             }
             prepared.parameters.bind(statement, formats, given)?;
+            if let Some(writer) = prepared.connections.in_turn() {
+                shared.checks.before(writer, prepared.sql().unwrap_or_default(), &prepared.usage.borrow())?;
+            }
         }
         let connection = prepared.connections.active();
         Ok(Self {
@@ -203,9 +212,12 @@ impl<'c> Portal<'c> {
             return Ok(());
         };
         let explain = |error| shared.guard.explain(&error);
+        // The applier has to choose the same types for a write, and samples all of its rows.
+        let (max_rows, max_bytes) =
+            if reads(statement) { (LOOKAHEAD_ROWS, AHEAD_BYTES) } else { (usize::MAX, MAX_RESULT_BYTES) };
         let mut bytes = 0;
         let mut rows = statement.raw_query();
-        while self.ahead.len() < LOOKAHEAD_ROWS && bytes < AHEAD_BYTES {
+        while self.ahead.len() < max_rows && bytes < max_bytes {
             let Some(row) = rows.next().map_err(explain)? else {
                 self.ended.set(true);
                 break;
@@ -232,7 +244,8 @@ impl<'c> Portal<'c> {
         out: &mut Output,
     ) -> Result<(u64, bool), Stop> {
         let Some(statement) = &mut self.statement else { return Ok((0, false)) };
-        let columns = self.columns.get_or_insert_with(|| self.prepared.columns(statement, &[]));
+        let columns =
+            self.columns.get_or_insert_with(|| Columns::of(statement, self.prepared.known(statement), None));
         let (mut left, mut count) = (if limit == 0 { u64::MAX } else { limit }, 0);
         while left > 0
             && let Some(row) = self.ahead.pop_front()

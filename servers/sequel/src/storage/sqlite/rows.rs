@@ -11,11 +11,16 @@ use super::types::PgType;
 use super::{expressions, values};
 use crate::wire::{Column, Message, frame, row_description};
 
+/// The maximum number of bytes of rows that a client gets back from a write.
+pub(super) const MAX_RESULT_BYTES: usize = 64 << 20;
+
 /// The columns of a result.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Columns {
     names: Vec<String>,
     kinds: Vec<PgType>,
+    /// Whether the client learns these types. Otherwise it parses text as the type that it was told earlier.
+    is_described: bool,
 }
 
 /// The column types that are known before the first row. They are computed once.
@@ -76,18 +81,25 @@ pub(super) fn size(value: &Value) -> usize {
 }
 
 impl Columns {
-    /// The columns of a statement, with types that all of these rows fit.
-    pub(super) fn of(statement: &Statement<'_>, known: Vec<Option<PgType>>, rows: &[Vec<Value>]) -> Self {
+    /// The columns of a statement. If they are described, their types fit the `sample` of rows where any type does.
+    pub(super) fn of(
+        statement: &Statement<'_>,
+        known: Vec<Option<PgType>>,
+        sample: Option<&[Vec<Value>]>,
+    ) -> Self {
         let kinds = known.into_iter().enumerate().map(|(index, known)| {
-            let values = || rows.iter().map(|row| ValueRef::from(&row[index]));
-            let first = || values().find_map(PgType::of);
-            let chosen = known.or_else(first).unwrap_or(PgType::Text);
-            let fits = |kind: &PgType| values().all(|value| values::fits(value, *kind));
+            let values = || sample.into_iter().flatten().map(|row| ValueRef::from(&row[index]));
+            let first = values().find_map(PgType::of);
+            let fits =
+                |kind: &PgType| values().all(|value| keeps_class(value, *kind) && values::fits(value, *kind));
             // Many columns mix integers and reals.
-            let wider = matches!(chosen, PgType::Int8 | PgType::Float8).then_some(PgType::Float8);
-            [Some(chosen), wider].into_iter().flatten().find(fits).unwrap_or(PgType::Text)
+            let wider = first.into_iter().flat_map(|first| [first, PgType::Float8, PgType::Numeric]);
+            let has_text = values().any(|value| matches!(value, ValueRef::Text(_)));
+            let mut candidates =
+                known.into_iter().chain(wider.filter(|kind| *kind != PgType::Numeric || !has_text));
+            candidates.find(fits).or(known).or(first).unwrap_or(PgType::Text)
         });
-        Self { kinds: kinds.collect(), names: names(statement) }
+        Self { kinds: kinds.collect(), names: names(statement), is_described: sample.is_some() }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -125,7 +137,8 @@ impl Columns {
         frame(out, b'D', |out| {
             out.put_u16(u16::try_from(self.kinds.len()).unwrap_or(u16::MAX));
             for (index, (value, kind)) in values.zip(&self.kinds).enumerate() {
-                if !values::put(out, value, *kind, format(formats, index) == 1) {
+                let is_disguised = self.is_described && !keeps_class(value, *kind);
+                if is_disguised || !values::put(out, value, *kind, format(formats, index) == 1) {
                     unfit.get_or_insert((index, value.data_type(), *kind));
                 }
             }
@@ -139,6 +152,15 @@ impl Columns {
             "SQLite accepts any value in this column. Write CAST({name} AS TEXT) to see them all."
         )))
     }
+}
+
+/// Whether a client can still tell a number, a text and a blob apart if a value is sent as this type.
+const fn keeps_class(value: ValueRef<'_>, kind: PgType) -> bool {
+    !matches!(
+        (kind, value),
+        (PgType::Text, ValueRef::Integer(_) | ValueRef::Real(_) | ValueRef::Blob(_))
+            | (PgType::Bytea, ValueRef::Text(_))
+    )
 }
 
 fn names(statement: &Statement<'_>) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
 
@@ -13,12 +13,11 @@ use super::backup;
 use super::commands::Command;
 use super::local::Shared;
 use super::portal::{Portal, Prepared};
+use super::pragmas::Pragmas;
 use super::turns::Connections;
 use crate::core::Moment;
 use crate::sql::{Dialect, split};
-use crate::wire::{
-    Bind, Body, Frame, Message, Parse, WireError, command_complete, empty, parameter_status, ready,
-};
+use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, command_complete, empty, ready};
 
 /// The output buffer is flushed at this size.
 const BUFFER: usize = 64 * 1024;
@@ -79,11 +78,16 @@ pub(super) struct Session<'c> {
     pub(super) is_writable: bool,
     pub(super) shared: Shared,
     pub(super) path: PathBuf,
-    statements: HashMap<String, Rc<Prepared<'c>>>,
+    pub(super) statements: HashMap<String, Rc<Prepared<'c>>>,
     pub(super) portals: HashMap<String, Portal<'c>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
     pub(super) savepoints: Vec<String>,
+    pub(super) pragmas: Pragmas,
+    /// Whether the transaction has tried to switch foreign keys off, which has no effect there.
+    pub(super) has_ignored_pragma: bool,
+    /// The pragmas and the lock timeout that the front end knows.
+    pub(super) reported: (Pragmas, Option<Duration>),
     /// Whether the next message starts a transaction, which reads the clock.
     is_new: bool,
     /// Whether everything up to the next `Sync` is skipped, because of an error.
@@ -107,6 +111,9 @@ impl<'c> Session<'c> {
             portals: HashMap::new(),
             transaction: b'I',
             savepoints: Vec::new(),
+            pragmas: Pragmas::default(),
+            has_ignored_pragma: false,
+            reported: (Pragmas::default(), None),
             is_new: true,
             skipping: false,
             out: Output { stream, buffer: BytesMut::new() },
@@ -157,6 +164,7 @@ impl<'c> Session<'c> {
             return Ok(());
         }
         self.shared.guard.watch(true);
+        self.shared.start_timer();
         if std::mem::take(&mut self.is_new) {
             self.read_clock();
         }
@@ -165,7 +173,7 @@ impl<'c> Session<'c> {
                 self.query(Body(frame.body()).text()?)?;
                 self.end_message();
             }
-            b'P' => self.parse(&Parse::read(frame.body())?)?,
+            b'P' => self.without_snapshot(|session| session.parse(&Parse::read(frame.body())?))?,
             b'B' => self.bind(Bind::read(frame.body())?)?,
             b'D' => self.describe(Body(frame.body()))?,
             b'E' => {
@@ -204,19 +212,13 @@ impl<'c> Session<'c> {
         ready(&mut self.out.buffer, self.transaction);
     }
 
-    /// Reports changed settings to the client.
-    fn report(&mut self) {
-        for (name, value) in self.shared.settings().changes() {
-            parameter_status(&mut self.out.buffer, &name, &value);
-        }
-    }
-
     fn query(&mut self, sql: &str) -> Result<(), Stop> {
         let statements = split(Dialect::Sqlite, sql);
         if statements.is_empty() {
             empty(&mut self.out.buffer, b'I');
         }
         for sql in statements {
+            self.shared.start_timer();
             let command = Command::of(sql);
             self.check_transaction(&command)?;
             let prepared = Rc::new(Prepared::new(self.connections, &self.shared, command, &[])?);
@@ -276,8 +278,9 @@ impl<'c> Session<'c> {
         let (kind, name) = (body.byte()?, body.text()?);
         if kind == b'S' {
             let prepared = Rc::clone(self.statement(name)?);
-            prepared.describe(&self.shared, &mut self.out.buffer)?;
-            return Ok(());
+            return self.without_snapshot(|session| {
+                Ok(prepared.describe(&session.shared, &mut session.out.buffer)?)
+            });
         }
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         // The portal that `DECLARE` has made holds the query, and no longer the command.
@@ -322,6 +325,7 @@ impl<'c> Session<'c> {
                 if has_more {
                     empty(&mut self.out.buffer, b's');
                 } else {
+                    self.check_write(tag, &prepared.usage.borrow())?;
                     command_complete(&mut self.out.buffer, &tag.text(count, portal.changes()));
                 }
                 return Ok(Some(portal));
@@ -346,29 +350,15 @@ impl<'c> Session<'c> {
                 backup::send(&self.path, &mut self.out)?;
                 return Ok(Some(portal));
             }
-            Command::Begin => self.begin()?,
-            Command::Commit => self.end(true)?,
-            Command::Rollback => self.end(false)?,
-            Command::Savepoint(_) | Command::Release(_) | Command::RollbackTo(_) => {
-                self.savepoint(&prepared.command)?
-            }
-            Command::Set { name, value, local } => {
-                let mut settings = self.shared.settings();
-                match value {
-                    Some(value) => drop(settings.set(name, value, *local)?),
-                    None => settings.reset(Some(name)),
-                }
-                "SET"
-            }
+            Command::Control(control) => self.control(control)?,
+            Command::Set { name, value, local } => self.set(name, value.as_deref(), *local)?,
             Command::Reset(name) => {
-                self.shared.settings().reset(name.as_deref());
+                self.shared.settings().reset(name.as_deref(), false)?;
                 "RESET"
             }
             Command::Discard { all, what } => {
                 if *all {
-                    self.portals.clear();
-                    self.statements.clear();
-                    self.shared.settings().reset(None);
+                    self.discard()?;
                 }
                 command_complete(&mut self.out.buffer, &format!("DISCARD {what}"));
                 return Ok(Some(portal));

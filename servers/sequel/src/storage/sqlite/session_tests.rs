@@ -61,12 +61,19 @@ fn rows_have_types() {
 }
 
 #[test]
-fn columns_with_other_values_are_text() {
+fn no_value_is_sent_as_one_of_another_class() {
     let (_directory, path) =
         database("CREATE TABLE t (a INTEGER, b); INSERT INTO t VALUES (1, 1), ('x', 1.5), (2.5, 2)");
     let (mut client, _) = Client::connect(&path);
+    assert_eq!(client.query("SELECT a FROM t"), ["T a:20", "D 1", "E 42804", "Z I"]);
+    assert_eq!(client.query("SELECT a FROM t WHERE b = 1.5")[..2], ["T a:25", "D x"]);
+    assert_eq!(client.query("VALUES ('a'), (x'61')")[1..], ["D a", "E 42804", "Z I"]);
     assert_eq!(
-        client.query("SELECT * FROM t"),
+        client.query("VALUES (9007199254740993), (0.5)")[..2],
+        ["T column1:1700", "D 9007199254740993"]
+    );
+    assert_eq!(
+        client.query("SELECT CAST(a AS TEXT) AS a, b FROM t"),
         ["T a:25 b:701", "D 1|1", "D x|1.5", "D 2.5|2", "C SELECT 3", "Z I"]
     );
     // A described type cannot change afterwards.

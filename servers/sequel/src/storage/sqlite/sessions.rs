@@ -9,6 +9,7 @@ use std::{fmt, io, thread};
 
 use super::local::{self, Interrupts};
 use super::session::Session;
+use super::settings::Settings;
 use super::turns::Connections;
 use crate::wire::Message;
 
@@ -46,11 +47,11 @@ impl Sessions {
     ///
     /// # Errors
     /// The system has no more sockets or threads.
-    pub fn open(&self) -> io::Result<UnixStream> {
+    pub fn open(&self, settings: Settings) -> io::Result<UnixStream> {
         let (client, server) = UnixStream::pair()?;
         let Self { path, running } = self.clone();
         thread::Builder::new().name("sqlite session".to_owned()).stack_size(STACK).spawn(move || {
-            if let Err(error) = serve(&path, &running, server) {
+            if let Err(error) = serve(&path, &running, settings, server) {
                 // The client disconnected during a response.
                 tracing::debug!(%error, "a session has ended");
             }
@@ -74,9 +75,9 @@ fn lock(running: &Running) -> MutexGuard<'_, HashMap<(i32, i32), Interrupts>> {
     running.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn serve(path: &Path, running: &Running, mut stream: UnixStream) -> io::Result<()> {
+fn serve(path: &Path, running: &Running, settings: Settings, mut stream: UnixStream) -> io::Result<()> {
     let key = (PROCESS.fetch_add(1, Ordering::Relaxed), rand::random());
-    match local::open(path, key.0) {
+    match local::open(path, key.0, settings) {
         Ok((connection, shared)) => {
             lock(running).insert(key, Arc::clone(&shared.interrupts));
             let connections = Connections::new(connection);

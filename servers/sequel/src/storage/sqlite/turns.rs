@@ -6,24 +6,24 @@
 use std::cell::{Cell, OnceCell};
 
 use bytes::BufMut;
-use rusqlite::Connection;
+use rusqlite::{Connection, TransactionState};
 
+use super::checks::Usage;
 use super::commands::literal;
+use super::local;
 use super::local::Shared;
 use super::session::Session;
+use super::tags::Tag;
 use super::writer::FORGET_CHANGES;
-use super::{errors, local};
 use crate::core::Moment;
 use crate::sql::Tokens;
 use crate::wire::{Message, frame};
 
-/// The command `SEQUEL RESUME '<fence>' '<seed>' <isolation> ['<request name>']`.
+/// The command `SEQUEL RESUME '<fence>' '<seed>' ['<request name>']`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Resume {
     fence: i64,
     seed: u64,
-    /// Whether the transaction must not see writes that follow its first read.
-    is_repeatable: bool,
     request: Option<String>,
 }
 
@@ -32,8 +32,7 @@ impl Resume {
         Some(Self {
             fence: literal(tokens.text(2)).parse().ok()?,
             seed: literal(tokens.text(3)).parse().ok()?,
-            is_repeatable: tokens.is(4, "repeatable"),
-            request: (tokens.len() > 5).then(|| literal(tokens.text(5))),
+            request: (tokens.len() > 4).then(|| literal(tokens.text(4))),
         })
     }
 }
@@ -60,6 +59,11 @@ impl Connections {
         self.in_turn().unwrap_or(&self.reader)
     }
 
+    /// Whether the transaction has read the database before its turn.
+    pub(super) fn has_snapshot(&self) -> Result<bool, Message> {
+        Ok(self.reader.transaction_state(Some("main"))? != TransactionState::None)
+    }
+
     /// Rolls back the writes of a turn, if there is one.
     pub(super) fn end_turn(&self) -> rusqlite::Result<()> {
         let writer = self.in_turn().filter(|writer| !writer.is_autocommit());
@@ -70,10 +74,16 @@ impl Connections {
 
 fn conflict() -> Message {
     Message::error("40001", "could not serialize access due to concurrent update")
+        .hint("Retry the transaction, or begin it with BEGIN IMMEDIATE.")
 }
 
 fn time(connection: &Connection) -> rusqlite::Result<i64> {
     connection.query_row("SELECT time FROM _sequel_log", [], |row| row.get(0))
+}
+
+/// The data version. Unlike the time, it stays the same after a failed write, a rollback or a comparison.
+fn version(connection: &Connection) -> rusqlite::Result<i64> {
+    connection.query_row("SELECT rowid FROM _sequel_log", [], |row| row.get(0))
 }
 
 impl Session<'_> {
@@ -83,7 +93,7 @@ impl Session<'_> {
         guard.watch(false);
         let begun = self.begin_turn(resume);
         guard.watch(true);
-        begun.map_err(|error| errors::message(&error))??;
+        begun?;
         let time = present.lock().time;
         present.begin(Moment { position: 0, time, seed: resume.seed });
         self.is_writable = true;
@@ -96,14 +106,36 @@ impl Session<'_> {
         Ok("SELECT 1")
     }
 
-    fn begin_turn(&self, resume: &Resume) -> rusqlite::Result<Result<(), Message>> {
+    /// Checks a statement that has succeeded, if it is a write.
+    pub(super) fn check_write(&self, tag: &Tag, usage: &Usage) -> Result<(), Message> {
+        let Some(writer) = self.connections.in_turn().filter(|_| self.is_writable) else { return Ok(()) };
+        let checks = &self.shared.checks;
+        // A driver of PostgreSQL begins a transaction before a pragma, where a driver of SQLite would not.
+        if self.has_ignored_pragma
+            && tag.verb() == "DROP TABLE"
+            && checks.total_changes(writer) > writer.changes()
+        {
+            let message = "DROP TABLE would change the rows that refer to the table, because PRAGMA foreign_keys \
+                has no effect within a transaction";
+            return Err(
+                Message::error("25001", message).hint("Send the pragma with autocommit, before BEGIN.")
+            );
+        }
+        checks.after(writer, tag, usage)
+    }
+
+    /// Resets `last_insert_rowid()` and `changes()` in a turn.
+    pub(super) fn forget_changes(&self) -> rusqlite::Result<()> {
+        let Some(writer) = self.connections.in_turn() else { return Ok(()) };
+        self.shared.checks.reset();
+        FORGET_CHANGES.into_iter().try_for_each(|sql| writer.execute_batch(sql))
+    }
+
+    fn begin_turn(&self, resume: &Resume) -> Result<(), Message> {
         let connections = self.connections;
         if let Some(writer) = connections.in_turn() {
             // `ON CONFLICT ROLLBACK` ends the transaction.
-            return Ok(if writer.is_autocommit() { Err(conflict()) } else { Ok(()) });
-        }
-        if resume.is_repeatable && time(&connections.reader)? != resume.fence {
-            return Ok(Err(conflict()));
+            return if writer.is_autocommit() { Err(conflict()) } else { Ok(()) };
         }
         let writer = match connections.writer.get() {
             Some(writer) => writer,
@@ -113,27 +145,26 @@ impl Session<'_> {
             }
         };
         writer.execute_batch("BEGIN IMMEDIATE")?;
-        let known = "SELECT EXISTS (SELECT 1 FROM _sequel_named WHERE name = ?)";
-        let check = || {
-            if time(writer)? != resume.fence {
-                return Ok(Err(conflict()));
-            }
-            if writer.query_row(known, [&resume.request], |row| row.get(0))? {
-                return Ok(Err(Message::error(
-                    "42710",
-                    "a write with this sequel.request was executed before",
-                )));
-            }
-            FORGET_CHANGES.into_iter().try_for_each(|sql| writer.execute_batch(sql))?;
-            (0..self.savepoints.len())
-                .try_for_each(|at| writer.execute_batch(&format!("SAVEPOINT s{at}")))
-                .map(Ok)
-        };
-        let checked = check();
         connections.is_in_turn.set(true);
-        if !matches!(checked, Ok(Ok(()))) {
+        let prepared = self.prepare_writer(writer, resume);
+        if prepared.is_err() {
             connections.end_turn()?;
         }
-        checked
+        prepared
+    }
+
+    /// Continues the transaction on the writable connection, unless it has missed a write.
+    fn prepare_writer(&self, writer: &Connection, resume: &Resume) -> Result<(), Message> {
+        let is_stale =
+            self.connections.has_snapshot()? && version(&self.connections.reader)? != version(writer)?;
+        if is_stale || time(writer)? != resume.fence {
+            return Err(conflict());
+        }
+        if writer.prepare("SELECT 1 FROM _sequel_named WHERE name = ?")?.exists([&resume.request])? {
+            return Err(Message::error("42710", "a write with this sequel.request was executed before"));
+        }
+        self.pragmas.apply(writer)?;
+        self.forget_changes()?;
+        Ok((0..self.savepoints.len()).try_for_each(|at| writer.execute_batch(&format!("SAVEPOINT s{at}")))?)
     }
 }

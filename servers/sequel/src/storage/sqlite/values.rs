@@ -28,7 +28,7 @@ pub(super) fn fits(value: ValueRef<'_>, kind: PgType) -> bool {
     match (kind, value) {
         (_, ValueRef::Null)
         | (PgType::Int8, ValueRef::Integer(_))
-        | (PgType::Float8, ValueRef::Integer(_) | ValueRef::Real(_))
+        | (PgType::Float8, ValueRef::Real(_))
         | (PgType::Bytea, ValueRef::Blob(_)) => true,
         _ => put(&mut BytesMut::new(), value, kind, true),
     }

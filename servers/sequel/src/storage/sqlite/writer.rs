@@ -8,13 +8,16 @@ use bytes::{Bytes, BytesMut};
 use rusqlite::{Connection, OptionalExtension as _, Params, Statement, params};
 
 use super::casts;
+use super::checks::{Checks, Usage};
 use super::deferred::{self, CommitGuard};
 use super::functions::RequestContext;
 use super::guard::{Guard, check_pragma};
 use super::parameters::Parameters;
-use super::rows::{Columns, Known, values};
+use super::pragmas::Pragmas;
+use super::rows::{Columns, Known, MAX_RESULT_BYTES, values};
 use super::tags::Tag;
 use crate::core::request::{Request, Work};
+use crate::core::turn::Context;
 use crate::core::{
     ANYWHERE, DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Reply, Standing, Step,
 };
@@ -32,9 +35,6 @@ pub(super) const FORGET_CHANGES: [&str; 2] = [
     "UPDATE temp._sequel_none SET id = 0 WHERE id = 1",
 ];
 
-/// The maximum number of bytes of rows that a client gets back from a write.
-const MAX_RESULT_BYTES: usize = 64 << 20;
-
 /// The capacity of the statement cache.
 const MAX_PREPARED: usize = 256;
 
@@ -50,6 +50,9 @@ pub(super) struct Writer<'c> {
     connection: &'c Connection,
     guard: Guard,
     present: RequestContext,
+    checks: Checks,
+    /// The pragmas of the last statement; `None` if they could not be set.
+    pragmas: Option<Pragmas>,
     commit_guard: CommitGuard<'c>,
     /// The cached internal and client statements.
     own: HashMap<&'static str, Statement<'c>>,
@@ -74,6 +77,7 @@ struct Prepared<'c> {
     parameters: Parameters,
     known: Known,
     tag: Tag,
+    usage: Usage,
 }
 
 impl<'c> Writer<'c> {
@@ -82,11 +86,14 @@ impl<'c> Writer<'c> {
         commit_guard: CommitGuard<'c>,
         guard: Guard,
         present: RequestContext,
+        checks: Checks,
     ) -> rusqlite::Result<Self> {
         Ok(Self {
             connection,
             guard,
             present,
+            checks,
+            pragmas: None,
             commit_guard,
             own: HashMap::new(),
             prepared: HashMap::new(),
@@ -156,6 +163,7 @@ impl<'c> Writer<'c> {
             self.durable = Some(durable);
         }
         self.done.clear();
+        self.checks.begin();
         // The last transaction may have been rolled back.
         self.refresh_schema()?;
         self.redefined = false;
@@ -216,40 +224,70 @@ impl<'c> Writer<'c> {
 
     /// Executes a request within a savepoint. If it fails, the savepoint stays.
     fn perform(&mut self, request: &Request, moment: Moment, keep: bool) -> Result<Vec<Bytes>, Message> {
-        let explain = |error| super::errors::message(&error);
-        self.own(SAVEPOINT, []).map_err(explain)?;
-        self.forget_changes().map_err(explain)?;
+        self.own(SAVEPOINT, [])?;
+        self.forget_changes()?;
+        self.set_pragmas(&request.settings)?;
         let script = if let Work::Script(script) = &request.work { Some(script) } else { None };
+        let context = |at: usize| script.and_then(|script| script.contexts.get(&at));
         let moment = Moment { time: script.map_or(moment.time, |script| script.time), ..moment };
         self.present.begin(moment);
         let before = self.connection.total_changes();
         let mut frames = Vec::with_capacity(request.statements().len());
+        // Violations outlast the table that has deferred them.
+        let mut may_defer = self.deferred;
         for (at, statement) in request.statements().iter().enumerate() {
-            if let Some(context) = script.and_then(|script| script.contexts.get(&at)) {
-                self.present.begin(Moment { seed: context.seed, ..moment });
-            }
+            self.enter(context(at), moment)?;
             let changes = self.connection.total_changes() - before;
             self.present.lock().changes = changes.cast_signed();
-            frames.push(self.statement(statement, keep)?);
+            frames.push(self.statement(statement, keep, request.has_sqlite_checks())?);
+            self.guard.watch(false);
+            may_defer |= self.deferred;
         }
-        self.guard.watch(false);
-        if self.deferred {
-            self.connection.busy_timeout(Duration::ZERO).map_err(explain)?;
-            let committed = self.own("COMMIT", []);
-            deferred::check(committed).map_err(explain)?;
+        self.enter(context(frames.len()), moment)?;
+        if may_defer || request.has_pragmas() {
+            self.connection.busy_timeout(Duration::ZERO)?;
+            deferred::check(self.own("COMMIT", [])).map_err(|error| Message {
+                detail: Some("The transaction is rolled back.".to_owned()),
+                ..error.into()
+            })?;
         }
-        self.own(RELEASE, []).map_err(explain)?;
+        self.own(RELEASE, [])?;
         Ok(frames)
+    }
+
+    /// Takes over the session state that a script has recorded at this point, if any.
+    fn enter(&mut self, context: Option<&Context>, moment: Moment) -> rusqlite::Result<()> {
+        let Some(Context { seed, settings }) = context else { return Ok(()) };
+        self.present.begin(Moment { seed: *seed, ..moment });
+        settings.as_ref().map_or(Ok(()), |settings| self.set_pragmas(settings))
+    }
+
+    fn set_pragmas(&mut self, settings: &[(String, String)]) -> rusqlite::Result<()> {
+        let pragmas = Pragmas::of(settings);
+        // SQLite itself resets `defer_foreign_keys` when a transaction ends.
+        if self.pragmas.take() != Some(pragmas) || pragmas.defers_foreign_keys() {
+            // The pragmas decide which tables and triggers a statement reaches.
+            self.prepared.clear();
+            pragmas.apply(self.connection)?;
+        }
+        self.pragmas = Some(pragmas);
+        Ok(())
     }
 
     /// Resets `last_insert_rowid()` and `changes()` to 0, as on a new connection, which other servers may
     /// have.
     fn forget_changes(&mut self) -> rusqlite::Result<()> {
+        self.checks.reset();
         FORGET_CHANGES.into_iter().try_for_each(|sql| self.own(sql, []).map(drop))
     }
 
     /// Executes a statement of a client.
-    fn statement(&mut self, statement: &sql::Statement, keep: bool) -> Result<Bytes, Message> {
+    fn statement(
+        &mut self,
+        statement: &sql::Statement,
+        keep: bool,
+        is_checked: bool,
+    ) -> Result<Bytes, Message> {
         self.guard.watch(true);
         let mut out = BytesMut::new();
         let Some(mut prepared) = self.prepare(statement)? else {
@@ -258,7 +296,11 @@ impl<'c> Writer<'c> {
         };
         prepared.parameters.bind(&mut prepared.statement, &statement.formats, &statement.values)?;
         let changed = self.connection.total_changes();
-        let (kept, rows) = rows(&mut prepared.statement, keep).map_err(|error| self.guard.explain(&error))?;
+        let (kept, rows) = if is_checked {
+            self.checked_rows(&mut prepared, keep)?
+        } else {
+            rows(&mut prepared.statement, keep).map_err(|error| self.guard.explain(&error))?
+        };
         let is_change = self.connection.total_changes() > changed;
         let changes = if is_change { self.connection.changes() } else { 0 };
         if keep {
@@ -276,6 +318,17 @@ impl<'c> Writer<'c> {
             self.prepared.insert(statement.sql.clone(), prepared);
         }
         Ok(out.freeze())
+    }
+
+    fn checked_rows(&self, prepared: &mut Prepared<'_>, keep: bool) -> Result<(CapturedRows, u64), Message> {
+        let Prepared { sql, statement, tag, usage, .. } = prepared;
+        self.checks.before(self.connection, sql, usage)?;
+        let result = rows(statement, keep);
+        match &result {
+            Ok(_) => self.checks.after(self.connection, tag, usage)?,
+            Err(error) => self.checks.after_failure(self.connection, sql, usage, error)?,
+        }
+        result.map_err(|error| self.guard.explain(&error))
     }
 
     /// Invalidates everything derived from a changed schema. Statements prepared before the DDL commits are
@@ -297,7 +350,7 @@ impl<'c> Writer<'c> {
         }
         check_pragma(&statement.sql)?;
         let sql = casts::translate(&statement.sql);
-        let prepared = match self.connection.prepare(&sql) {
+        let (prepared, usage) = match self.guard.prepare(self.connection, &sql) {
             Err(rusqlite::Error::Empty) => return Ok(None),
             prepared => prepared.map_err(|error| self.guard.explain(&error))?,
         };
@@ -309,6 +362,7 @@ impl<'c> Writer<'c> {
             parameters,
             known: Known::default(),
             tag: Tag::of(&sql),
+            usage,
             sql: sql.into_owned(),
         }))
     }
@@ -328,7 +382,7 @@ impl<'c> Writer<'c> {
         };
         // A client that requests no description now has received the declared types earlier.
         let known = prepared.known.of(self.connection, &prepared.statement, &prepared.sql);
-        let columns = Columns::of(&prepared.statement, known, if statement.describe { &rows } else { &[] });
+        let columns = Columns::of(&prepared.statement, known, statement.describe.then_some(&rows[..]));
         if statement.describe {
             columns.describe(out, &statement.results);
         }
@@ -351,13 +405,16 @@ impl<'c> Writer<'c> {
 
     /// Stores the progress. Returns false if the database is not at the expected position.
     fn finish(&mut self, previous: u64, standing: &Standing, named: &[Named]) -> rusqlite::Result<bool> {
+        let last_write = self.done.iter().rfind(|(request, _)| !request.statements().is_empty());
+        let version = last_write.map(|(_, moment)| moment.time);
         let moved = self.own(
-            "UPDATE _sequel_log SET position = ?1, time = ?2 WHERE position = ?3 OR ?4",
+            "UPDATE _sequel_log SET position = ?1, time = ?2, rowid = coalesce(?5, rowid) WHERE position = ?3 OR ?4",
             params![
                 standing.position.cast_signed(),
                 standing.time,
                 previous.cast_signed(),
-                previous == ANYWHERE
+                previous == ANYWHERE,
+                version
             ],
         )?;
         for (sender, number) in &standing.senders {

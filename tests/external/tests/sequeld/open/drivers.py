@@ -55,7 +55,9 @@ def with_psycopg2():
     print(cursor.fetchall(), failure(lambda: cursor.execute("INSERT INTO p VALUES (5); INSERT INTO p VALUES (1); COMMIT")))
     connection.rollback()
     connection.autocommit = True
-    for sql in ["DELETE FROM p; ROLLBACK", "INSERT INTO p VALUES (6); BEGIN; INSERT INTO p VALUES (7)", "COMMIT"]:
+    # SQLite has no ROLLBACK without BEGIN.
+    undone = "DELETE FROM p; ROLLBACK" if WHAT == "all" else "BEGIN; DELETE FROM p; ROLLBACK"
+    for sql in [undone, "INSERT INTO p VALUES (6); BEGIN; INSERT INTO p VALUES (7)", "COMMIT"]:
         cursor.execute(sql)
     # It is larger than a batch of the log.
     cursor.execute("INSERT INTO p VALUES " + ",".join(f"({n})" for n in range(1_000_000, 1_100_000)))

@@ -27,9 +27,13 @@ fn isolation(kind: Kind) -> Result<()> {
         let mut update = Box::pin(answer(&other, "UPDATE t SET v = 'seen' RETURNING id"));
         ensure!(timeout(WAITING, &mut update).await.is_err(), "two transactions write at once");
         assert_eq!(answer(&one, "COMMIT").await, "");
-        assert_eq!(update.await, "1");
+        // Every transaction of SQLite is serializable, and this one has read before that commit.
+        assert_eq!(update.await, if kind == Kind::Sqlite { "40001" } else { "1" });
         Ok(())
     })?;
+    if kind == Kind::Sqlite {
+        converse(&log, &other, &[("ROLLBACK", ""), ("BEGIN", ""), ("UPDATE t SET v = 'seen'", "")]);
+    }
     converse(&log, &other, &[("COMMIT", "")]);
 
     // A snapshot from before another write is too old, and the retry takes its turn at once.
@@ -151,8 +155,8 @@ fn the_counters_of_sqlite_know_only_their_turn() -> Result<()> {
     let last = "INSERT INTO t (v) VALUES (last_insert_rowid()) RETURNING v";
     converse(&log, &client, &[(last, "1"), ("COMMIT", ""), ("BEGIN", ""), (last, "55000"), ("ROLLBACK", "")]);
     let nothing = "INSERT OR IGNORE INTO t VALUES (1, 'ignored')";
-    converse(&log, &client, &[("BEGIN", ""), (nothing, ""), (last, "0"), ("COMMIT", "")]);
-    ensure_values(&log, &servers, "held,1,0")
+    converse(&log, &client, &[("BEGIN", ""), (nothing, ""), (last, "55000"), ("ROLLBACK", "")]);
+    ensure_values(&log, &servers, "held,1")
 }
 
 #[test]

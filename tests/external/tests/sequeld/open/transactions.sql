@@ -13,13 +13,13 @@ SELECT count(*) FROM t
 ROLLBACK
 SELECT n, v FROM t ORDER BY n
 
--- An error fails the transaction, and its COMMIT is a rollback.
+-- An error fails the transaction.
 BEGIN
 INSERT INTO t VALUES (2, 'lost')
 INSERT INTO t VALUES (1, 'duplicate')
 SELECT 1
 INSERT INTO t VALUES (3, 'ignored')
-COMMIT
+ROLLBACK
 SELECT n FROM t ORDER BY n
 
 -- Savepoints, also from before the first write, and of one name.
@@ -98,6 +98,13 @@ COMMIT
 SHOW application_name
 
 -- PostgreSQL only
+
+-- The COMMIT of a failed transaction is a rollback.
+BEGIN
+INSERT INTO t VALUES (2, 'lost')
+INSERT INTO t VALUES (1, 'duplicate')
+COMMIT
+SELECT n FROM t ORDER BY n
 BEGIN
 SET TRANSACTION ISOLATION LEVEL SERIALIZABLE
 SET LOCAL app.who = 'ann'

@@ -16,6 +16,7 @@ mod exchange;
 mod journal;
 mod locks;
 mod reads;
+mod sqlite;
 mod unit;
 mod watch;
 mod writes;
@@ -28,6 +29,7 @@ pub(super) use class::{Class, is_repeatable};
 pub(super) use ending::aborted;
 use exchange::{Exchange, Role, Value};
 use journal::Journal;
+pub(super) use sqlite::SqliteState;
 use unit::Unit;
 use writes::{CheckedWrite, HeldTurn, PendingWrite};
 
@@ -150,15 +152,15 @@ impl Session {
     /// Whether a group outside of a transaction block has to be executed unit by unit. The others are one request or
     /// one read, which is faster and holds up nobody.
     pub(super) fn needs_steps(&self, group: &Group) -> bool {
+        if self.dialect == Dialect::Sqlite && self.sqlite.needs_steps(group) {
+            return true;
+        }
         if !group.is_orderable() || group.read_only(self.settings.read_only) {
             let works = |bound: &Bound| matches!(bound.statement.kind, Kind::Read | Kind::Write);
             let is_undone = group.rolls_back() && group.executed.first().is_some_and(works);
             return group.begins() || group.copies_in() || is_undone && !self.has_flushed_write;
         }
-        let statements = || group.executed.iter().map(|bound| &bound.statement);
-        let has_savepoint = || statements().any(|statement| matches!(statement.class(), Class::Savepoint(_)));
         group.not_one_transaction().is_some() && (group.begins() || !self.has_flushed_write)
-            || group.begins() && self.dialect == Dialect::Sqlite && has_savepoint()
             || group.size() > MAX_BATCH
     }
 
@@ -226,6 +228,13 @@ impl Session {
         }
         let Some(execution) = steps.units[0].execution.clone() else { return self.forward_messages(steps) };
         let statement = &execution.bound.statement;
+        if statement
+            .control
+            .as_ref()
+            .is_some_and(|control| self.start_control(steps, control, execution.is_own))
+        {
+            return;
+        }
         match (statement.class(), &statement.kind) {
             (Class::Commit, _) => self.close(steps, self.transaction != b'E'),
             (Class::Rollback, _) => self.close(steps, false),

@@ -15,7 +15,7 @@ use crate::server::front::statements::Bound;
 use crate::server::front::turns::Command;
 use crate::sql::{
     Counters, Dialect, FIRST_USER_OID, SideEffects, Statement, Tokens, begins_with, check_boundaries,
-    check_escaped_quotes, unknown_counter,
+    check_escaped_quotes,
 };
 use crate::storage::postgres::seed_text;
 use crate::wire::{Message, error_field};
@@ -234,8 +234,7 @@ impl Session {
         if is_stale {
             exchange.revalidate(&bound.statement.name);
         }
-        // The sessions of SQLite infer the types of columns from other rows than its applier does.
-        exchange.digest = Some(Digest::new(self.dialect == Dialect::Postgres));
+        exchange.digest = Some(Digest::new(true));
         exchange.holds_tag = true;
         let input = bound.statement.copies_in.then(BytesMut::new);
         if input.is_some() {
@@ -268,10 +267,6 @@ impl Session {
         }
         if self.dialect == Dialect::Sqlite {
             let tokens = bound.statement.tokens();
-            // Only the applier counts these.
-            if tokens.call(&["total_changes"]).is_some() {
-                return Err(unknown_counter("total_changes"));
-            }
             self.open.turn.iter_mut().try_for_each(|turn| turn.counters.check(&tokens))?;
             return Ok((statement, effects));
         }
@@ -314,10 +309,9 @@ impl Session {
         let name = self.settings.request.as_deref().filter(|_| !turn.is_fenced);
         let (fence, time) = (turn.grant.fence.to_string(), Role::Value(Value::Time));
         if self.dialect == Dialect::Sqlite {
-            let isolation = if self.open.is_repeatable { "REPEATABLE" } else { "COMMITTED" };
             let name = name.map(|name| format!(" '{}'", name.replace('\'', "''"))).unwrap_or_default();
-            exchange.query(&format!("SEQUEL RESUME '{fence}' '{seed}' {isolation}{name}"), &[], time);
-            return Some(Context { seed, settings: None });
+            exchange.query(&format!("SEQUEL RESUME '{fence}' '{seed}'{name}"), &[], time);
+            return Some(self.sqlite.context(seed));
         }
         let is_first = if turn.is_fenced { "f" } else { "t" };
         let values = [Some(fence.as_str()), Some(&seed_text(seed)), Some(is_first), name];
@@ -379,7 +373,9 @@ impl Session {
             turn.has_new_functions |= begins_with(&statement.sql, &["create", "do"])
                 && statement.sql.to_ascii_lowercase().contains("function");
         }
-        let statement = Statement { describe: false, ..statement };
+        // In SQLite, a description chooses the types of the rows that the commit compares.
+        let describe = statement.describe && self.dialect == Dialect::Sqlite;
+        let statement = Statement { describe, ..statement };
         self.open.journal.push(statement, input, exchange.digest);
     }
 }
