@@ -15,7 +15,7 @@ use super::super::operator::{Log, text, until};
 use super::{FOLDER, answer, converse, ensure_equal};
 use crate::python::python;
 
-const PACKAGES: &[&str] =
+pub(super) const PACKAGES: &[&str] =
     &["psycopg[binary]==3.3.10", "Django==5.2.20", "SQLAlchemy==2.1.10", "alembic==1.20.1"];
 
 /// The table in which each application stores the names of its writes.

@@ -3,6 +3,7 @@
 mod applications;
 mod drivers;
 mod faults;
+mod migrations;
 mod rules;
 
 use anyhow::{Result, ensure};

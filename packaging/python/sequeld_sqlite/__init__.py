@@ -1,0 +1,1 @@
+"""Lets Django and SQLAlchemy speak SQLite's SQL to sequeld, over psycopg."""

@@ -1,0 +1,1 @@
+"""The Django backend: `"ENGINE": "sequeld_sqlite.django"`."""
