@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from servers import SUPER, Lab, Server, connect, wait_until
+from lab import SUPER, Lab, Server, connect, wait_until
 from workload import Load, assert_tree, populate, tree_of
 
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 from kazoo.protocol.serialization import Create2
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
-from servers import PATIENCE, connect, wait_until
+from lab import PATIENCE, connect, wait_until
 
 
 class CreateContainer(Create2):
