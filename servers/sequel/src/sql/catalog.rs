@@ -15,14 +15,14 @@ use super::boundaries::OWN_TABLES;
 use super::casts::Types;
 use super::effects::{Code, Effects, Verb};
 use super::reach::{Reach, Reaches, Source};
-use super::{LockSources, SideEffects, Tokens, begins_with, name};
+use super::{SideEffects, Tokens, begins_with, name};
 use crate::sql::Statement;
 
 /// The definitions of one database. An empty catalog knows no table, so warnings rely on column names.
 #[derive(Debug, Default)]
 pub struct Catalog {
-    /// How functions, views and triggers may lock.
-    pub locks: LockSources,
+    /// Views, and tables with policies.
+    computed: HashSet<String>,
     tables: HashMap<String, Table>,
     functions: HashMap<String, Effects>,
     /// Functions that may succeed in a read-only transaction without their write.
@@ -42,8 +42,6 @@ pub struct Catalog {
 /// The result of `storage/postgres/catalog.sql`.
 #[derive(Deserialize, Debug)]
 pub struct Definitions {
-    #[serde(default)]
-    locks: LockSources,
     tables: Vec<Table>,
     functions: Vec<Function>,
     /// The names of user-defined types, by OID.
@@ -119,16 +117,8 @@ impl Catalog {
     /// invokes.
     #[must_use]
     pub fn new(definitions: Definitions) -> Self {
-        let Definitions {
-            locks,
-            tables,
-            functions,
-            types,
-            foreign,
-            expressions,
-            mut presets,
-            reserved_prefixes,
-        } = definitions;
+        let Definitions { tables, functions, types, foreign, expressions, mut presets, reserved_prefixes } =
+            definitions;
         let defaults = tables.iter().flat_map(|table| &table.defaults).map(|default| &default.expression);
         let codes = functions.iter().map(|function| &function.body).chain(defaults).chain(&expressions);
         // A write carries these even if they are empty, so that they exist on every server.
@@ -136,8 +126,7 @@ impl Catalog {
         presets.extend(revealing.flat_map(|code| code.effects.side.read_settings.iter().cloned()));
         let settings = codes.flat_map(|code| &code.effects.side.read_settings);
         let settings = settings.chain(&presets).cloned().collect();
-        let mut catalog =
-            Self { locks, types, foreign, settings, presets, reserved_prefixes, ..Self::default() };
+        let mut catalog = Self { types, foreign, settings, presets, reserved_prefixes, ..Self::default() };
         for table in tables {
             match catalog.tables.entry(table.name.clone()) {
                 Entry::Occupied(known) => known.into_mut().merge(table),
@@ -180,7 +169,14 @@ impl Catalog {
         let (sources, column_types): (Vec<Source>, Types) = serde_json::from_str(json)?;
         let reaches = Reaches::new(&sources, &self.hiding, &column_types);
         self.settings.extend(reaches.settings().cloned());
+        self.computed = sources.iter().filter_map(Source::computed_relation).collect();
         Ok(Self { reaches, column_types, ..self })
+    }
+
+    /// Whether a statement names a view, or a table with a policy.
+    #[must_use]
+    pub fn reads_computed_rows(&self, tokens: &Tokens<'_>) -> bool {
+        (0..tokens.len()).any(|at| self.computed.contains(&name(tokens.text(at))))
     }
 
     /// Whether a statement that calls no function can have any reach.
@@ -421,7 +417,7 @@ impl Catalog {
 }
 
 /// Whether a statement names functions and tables without using them.
-pub(super) fn is_definition(tokens: &Tokens<'_>) -> bool {
+fn is_definition(tokens: &Tokens<'_>) -> bool {
     let is_query = tokens.is(0, "create") && tokens.is(1, "table") && tokens.have(&["select"]);
     tokens.is_one_of(0, &["alter", "comment", "create", "drop", "grant", "revoke"]) && !is_query
 }

@@ -11,7 +11,7 @@ use super::bodies::{bodies, body};
 use super::casts::{Types, has_clock_literal};
 use super::effects::Verb;
 use super::setters::{COMPUTED, Setter, setters};
-use super::{Tokens, name};
+use super::{Locking, Tokens, name};
 
 /// Functions in C that execute a query.
 const EXECUTORS: &[&str] = &["crosstab", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat"];
@@ -19,6 +19,8 @@ const EXECUTORS: &[&str] = &["crosstab", "query_to_xml", "query_to_xml_and_xmlsc
 /// What a statement or a definition may do.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reach {
+    /// How it may lock.
+    pub locking: Locking,
     /// The places at which it may change settings.
     pub setters: BTreeSet<Setter>,
     /// Whether it has `RESET`, whose value only the client's session knows.
@@ -75,11 +77,19 @@ struct Scan {
     uses: BTreeSet<Key>,
 }
 
+impl Source {
+    /// Its name, if reading that runs its code.
+    pub(super) fn computed_relation(&self) -> Option<String> {
+        (self.runs_on == Usage::Mention).then(|| self.name.clone())
+    }
+}
+
 impl Reach {
     /// Merges another reach.
     pub fn add(&mut self, other: &Self) {
         self.setters.extend(other.setters.iter().cloned());
         self.resets |= other.resets;
+        self.locking = self.locking.and(other.locking);
         self.notifies |= other.notifies;
         self.listens |= other.listens;
         self.is_dynamic |= other.is_dynamic;
@@ -149,7 +159,12 @@ impl Reaches {
         }
         let mut reaches = Self::default();
         // A reach only grows, so this ends even with mutual recursion.
-        while let Some((source, reach)) = waiting.pop() {
+        while let Some((source, mut reach)) = waiting.pop() {
+            if matches!(source.runs_on, Usage::Write | Usage::Any) {
+                // A write waits for its turn, however its triggers lock rows.
+                reach.locking =
+                    Locking { locks_rows: false, has_nowait: false, skips: false, ..reach.locking };
+            }
             let key = (source.runs_on, source.name.clone());
             let callers = users.get(&key).into_iter().flatten();
             let known = reaches.0.entry(key).or_default();
@@ -234,7 +249,7 @@ fn is_inert(tokens: &Tokens<'_>) -> bool {
     let is_query = tokens.is_one_of(1, &["materialized", "table"]) && tokens.have(&["select"]);
     tokens.is(0, "create") && !is_query
         || tokens.is_one_of(0, &["alter", "comment", "drop", "grant", "prepare", "revoke"])
-        || tokens.is_one_of(0, &["analyse", "analyze", "cluster", "lock", "reindex", "show", "vacuum"])
+        || tokens.is_one_of(0, &["analyse", "analyze", "cluster", "reindex", "show", "vacuum"])
 }
 
 impl Scan {
@@ -264,6 +279,7 @@ impl Scan {
             reach.listens |= is_command(&["listen", "unlisten"]);
             reach.is_dynamic |= tokens.is_call(at, EXECUTORS);
             reach.reads_settings |= tokens.is_call(at, &["current_setting"]);
+            reach.locking.scan(tokens, at);
             reach.seeds |= tokens.is_call(at, &["setseed"]);
             reach.draws |= tokens.is_call(at, &["random", "random_normal"]);
         }

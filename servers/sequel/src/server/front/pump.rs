@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 
 use bytes::{Buf, BufMut, BytesMut};
+use futures::future::OptionFuture;
 use quorumkv_secure::{Event, Record, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
@@ -259,6 +260,7 @@ impl Pump<'_> {
         let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
         let (works_in_turn, may_drain) =
             (turn.is_held() && !session.is_idle(), session.is_between_transactions());
+        let upgraded = self.agent.filter(|_| may_drain && !session.locks.is_enabled).map(Agent::upgraded);
         tokio::select! {
             // Send a pending query before polling anything else, unless the session has lost its locks.
             biased;
@@ -269,6 +271,7 @@ impl Pump<'_> {
                 self.on_turn_event(event).await?;
             }
             () = &mut self.cancellation, if awaits_turn => session.on_no_turn(cancellation()),
+            Some(()) = OptionFuture::from(upgraded) => {}
             () = &mut self.draining, if may_drain => {
                 return Err(Message::error("57P01", "terminating connection because the server is stopping").into());
             }

@@ -312,7 +312,7 @@ impl Session {
             self.statements.mark_unprepared(&group.pending_parses);
             self.prepare(group);
         } else if !self.skipping
-            && let Some(denial) = self.denial(Action::Relay(&group))
+            && let Some(denial) = self.denial(Action::Relay(&group)).or_else(|| self.locks.relay_refusal())
         {
             self.statements.mark_unprepared(&group.pending_parses);
             self.fail(&group, &denial.bytes());

@@ -97,6 +97,11 @@ impl LockClient<'_> {
         self.locks.is_enabled()
     }
 
+    /// Waits until they do.
+    pub(super) async fn enabled(&self) {
+        let _ = self.locks.enabled.subscribe().wait_for(|is_enabled| *is_enabled == Some(true)).await;
+    }
+
     pub(super) fn held(&self) -> BTreeSet<Lock> {
         self.locks.demand().clients.get(&self.id).map(|holdings| holdings.locks.clone()).unwrap_or_default()
     }

@@ -86,22 +86,9 @@ BEGIN
     END LOOP;
 END $$;
 
--- Before a read whose functions may name PostgreSQL's own: those that are older than the wrappers, and dynamic SQL.
-CREATE OR REPLACE FUNCTION sequel.find_wrappers() RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    path text := pg_catalog.set_config('sequel.lock_path', pg_catalog.current_setting('search_path'), true);
-BEGIN
-    PERFORM pg_catalog.set_config('search_path', sequel.with_own_functions(path), true);
-END $$;
-
 -- After a statement that may have taken locks which no other server knows of.
 CREATE OR REPLACE FUNCTION sequel.check_locks(has_turn boolean) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    path text := pg_catalog.current_setting('sequel.lock_path', true);
 BEGIN
-    IF path <> '' AND pg_catalog.current_setting('search_path') = sequel.with_own_functions(path) THEN
-        PERFORM pg_catalog.set_config('search_path', path, true), pg_catalog.set_config('sequel.lock_path', '', true);
-    END IF;
     IF NOT has_turn AND EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
             AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')) THEN
         RAISE feature_not_supported USING MESSAGE = 'a function has locked a table on this server only',

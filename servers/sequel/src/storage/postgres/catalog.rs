@@ -13,13 +13,7 @@ use super::session::open;
 use crate::sql::Catalog;
 use crate::storage::DatabaseError;
 
-const QUERY: &str = concat!(
-    "SELECT jsonb_set((",
-    include_str!("catalog.sql"),
-    ")::jsonb, '{locks}', (",
-    include_str!("lock_sources.sql"),
-    ")::jsonb)"
-);
+const QUERY: &str = include_str!("catalog.sql");
 const SOURCES: &str = include_str!("sources.sql");
 
 /// The lifetime of a cached catalog. Definitions can also be changed in the database directly.

@@ -24,6 +24,7 @@ WITH own AS (
     SELECT proname, 'call', concat_ws('; ', pg_get_function_arguments(oid),
                 CASE WHEN lanname NOT IN ('sql', 'plpgsql') THEN 'EXECUTE' END,
                 CASE WHEN proconfig::text LIKE '%client\_min\_messages=%' THEN 'SET LOCAL client_min_messages' END,
+                'SET LOCAL lock_timeout = ' || quote_literal(substring(proconfig::text FROM '\mlock_timeout=(\w+)')),
                 coalesce(pg_get_function_sqlbody(oid), prosrc)),
             coalesce(proconfig::text LIKE '%search\_path=%' OR pg_get_function_sqlbody(oid) ~ '(?<!sequel[.])set_config', false)
         FROM functions

@@ -80,6 +80,11 @@ impl<'a> Agent<'a> {
         Ok(())
     }
 
+    /// Waits for the upgrade of the last server, at which an idle session has to claim the locks that it holds.
+    pub(in crate::server::front) async fn upgraded(&self) {
+        self.client.enabled().await;
+    }
+
     /// Notes the position of the database, before it gets a statement that may lock without asking.
     pub(in crate::server::front) fn before_statement(&self, session: &mut Session) {
         if session.locks.needs_check() {

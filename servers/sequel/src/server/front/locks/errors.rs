@@ -7,6 +7,9 @@ use crate::core::Answer;
 use crate::core::locks::{Denial, MAX_LOCKS};
 use crate::wire::{Message, error_field};
 
+const WRAP: &str =
+    "Recreate its function or view through sequeld. In dynamic SQL, call it with the schema sequel.";
+
 pub(in crate::server::front) fn timed_out() -> Message {
     Message::error("55P03", "canceling statement due to lock timeout")
 }
@@ -64,7 +67,11 @@ pub(super) fn unwrapped() -> Message {
         "55P03",
         "an advisory lock was taken on this server only, and another session may have held it",
     )
-    .hint("Recreate its function or view through sequeld. In dynamic SQL, call it with the schema sequel.")
+    .hint(WRAP)
+}
+
+pub(super) fn unchecked() -> Message {
+    Message::error("0A000", "an advisory lock would be taken on this server only").hint(WRAP)
 }
 
 pub(super) fn unavailable(reason: impl Display) -> Message {

@@ -21,7 +21,7 @@ use super::session::Session;
 use super::statements::Bound;
 use crate::core::locks::Lock;
 use crate::core::request::{Request, Work};
-use crate::sql::{Kind, Locking, begins_with, parse_timeout};
+use crate::sql::{Kind, Locking, Reach, begins_with, parse_timeout};
 use crate::wire::{Frame, Message, error_field};
 use calls::Calls;
 
@@ -35,6 +35,8 @@ pub(super) struct SessionLocks {
     pub(super) is_enabled: bool,
     /// How the current statement may lock.
     pub(super) expected: Locking,
+    /// Whether it executes code that cannot be read.
+    is_dynamic: bool,
     /// The calls of wrappers in the current attempt at that statement.
     pub(super) calls: Calls,
     /// Whether the session has taken its turn for that statement, and whether it can still give it back.
@@ -87,9 +89,27 @@ impl Question {
 }
 
 impl SessionLocks {
+    /// Notes what the next statements may do.
+    pub(super) fn predict(&mut self, reach: &Reach, statements: &[Bound]) {
+        (self.expected, self.is_dynamic) = (reach.locking, reach.is_dynamic);
+        // The text that a function executes may be any literal or parameter.
+        let mentions_lock = |Bound { statement, bind, .. }: &Bound| {
+            statement.sql.contains("_advisory_")
+                || bind
+                    .as_ref()
+                    .is_some_and(|bind| String::from_utf8_lossy(bind.body()).contains("_advisory_"))
+        };
+        self.expected.is_advisory |= reach.is_dynamic && statements.iter().any(mentions_lock);
+    }
+
+    /// The error for relaying them, if a lock could end before it is noticed.
+    pub(super) fn relay_refusal(&self) -> Option<Message> {
+        (self.is_enabled && self.expected.is_unwrapped).then(errors::unchecked)
+    }
+
     /// Whether the current statement may take locks without asking.
     pub(super) const fn needs_check(&self) -> bool {
-        self.is_enabled && (self.expected.is_unwrapped || self.expected.is_dynamic)
+        self.is_enabled && (self.expected.is_unwrapped || self.is_dynamic)
     }
 
     /// Tells the appliers what the wrappers do in this request.
@@ -100,23 +120,11 @@ impl SessionLocks {
 }
 
 impl Session {
-    /// How a statement may lock, by the last catalog.
-    pub(super) fn locking(&self, bound: &Bound) -> Locking {
-        let Some(catalog) = &self.catalog else { return Locking::default() };
-        catalog.locks.locking(&bound.statement.executed_tokens())
-    }
-
     /// Predicts the locking of a group that begins.
     pub(super) fn expect_locks(&mut self, group: &Group) {
-        let mut expected =
-            group.executed.iter().map(|bound| self.locking(bound)).fold(Locking::default(), Locking::and);
-        // No catalog has a function that the group itself creates.
-        let texts = group.executed.iter().map(|bound| bound.statement.sql.as_str());
-        let mut later =
-            texts.skip_while(|sql| !(begins_with(sql, &["create"]) && sql.contains("_advisory_")));
-        expected.is_advisory |= later.any(|sql| !begins_with(sql, &["create"]));
-        self.locks.expected = expected;
-        let is_local = expected.is_advisory && self.catalog.is_some() && !self.locks.is_enabled;
+        let Some(catalog) = &self.catalog else { return };
+        self.locks.predict(&group.reach(catalog), &group.executed);
+        let is_local = self.locks.expected.is_advisory && !self.locks.is_enabled;
         if is_local && !std::mem::replace(&mut self.locks.is_warned, true) {
             let text = "advisory locks hold on this server only, until all servers are upgraded";
             warning(text.to_owned()).put(&mut self.to_client);

@@ -16,18 +16,11 @@ impl Session {
 
     /// Begins an attempt at the first unit.
     pub(super) fn begin_attempt(&mut self, steps: &Steps) {
-        let execution = steps.units[0].execution.as_ref();
-        self.locks.expected = execution.map(|execution| self.locking(&execution.bound)).unwrap_or_default();
+        let bound = steps.units[0].execution.as_ref().map(|execution| &execution.bound);
+        let reach = bound.filter(|bound| bound.statement.accesses_tables()).map(|bound| self.reach(bound));
+        self.locks.predict(&reach.unwrap_or_default(), bound.map(std::slice::from_ref).unwrap_or_default());
         (self.locks.can_yield, self.locks.yields_for) = (false, None);
         self.locks.calls.clear();
-    }
-
-    /// Precedes a read. The search path of a write has the wrappers anyway.
-    pub(super) fn find_wrappers(&mut self, exchange: &mut Exchange) {
-        self.locks.has_new_turn = false;
-        if self.locks.is_enabled && self.locks.expected.is_unwrapped {
-            exchange.own("SELECT sequel.find_wrappers()");
-        }
     }
 
     /// Precedes a write. If it is the first of its turn, it can give the turn back to wait for a lock.
@@ -66,6 +59,7 @@ impl Session {
         (self.open.turn, self.turn_command) = (None, Some(Command::Withdraw));
         if let Some(execution) = &mut steps.units[0].execution {
             execution.bound.describe &= !failed.has_columns;
+            execution.notices = failed.notices;
         }
         let mut exchange = self.exchange();
         exchange.own("ROLLBACK TO sequel_yield");

@@ -126,8 +126,7 @@ impl Session {
             is_lock && (stores_rows(&tokens) || tokens.call(&["nextval", "setval"]).is_some());
         // These lock their rows when they are executed, which a guard would refuse.
         let is_unguarded = is_lock && tokens.is_one_of(0, &["copy", "declare"]);
-        let may_call =
-            || self.catalog.as_ref().is_some_and(|catalog| catalog.locks.reads_computed_rows(&tokens));
+        let may_call = || self.catalog.as_ref().is_some_and(|catalog| catalog.reads_computed_rows(&tokens));
         let hides_write = is_locking_write
             || reach.is_silent_write()
             || is_lock && tokens.is(0, "copy") && may_call()
@@ -181,7 +180,7 @@ impl Session {
         // PostgreSQL refuses row locks when it binds a query, and the writes of its functions when they run.
         let is_lock = unit.execution.as_ref().is_some_and(|own| *own.bound.statement.class() == Class::Lock);
         let binds_first = is_lock && self.open.has_turn() && !self.is_read_only();
-        self.find_wrappers(exchange);
+        self.locks.has_new_turn = false;
         if binds_first {
             exchange.bind_unit(unit);
         }

@@ -206,7 +206,8 @@ impl Session {
         self.open.reach.add(&reach);
         self.open.has_changed_settings |= reach.may_set();
         let is_computed = reach.sets(COMPUTED);
-        let traces_calls = is_computed || reach.names(false).next().is_some();
+        // The path that finds the traced `set_config()` finds the wrappers of lock functions too.
+        let traces_calls = is_computed || reach.locking.is_unwrapped || reach.names(false).next().is_some();
         let traces_notify = reach.listens || is_read && reach.may_notify();
         if !traces_calls {
             self.open.locals.extend(reach.names(true).map(ToOwned::to_owned));
