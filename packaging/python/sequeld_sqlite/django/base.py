@@ -6,7 +6,13 @@ from typing import Any, NoReturn, Self
 import psycopg
 from django.db import NotSupportedError
 from django.db.backends.postgresql.client import DatabaseClient
-from django.db.backends.sqlite3 import base, creation, features, introspection, operations
+from django.db.backends.sqlite3 import (
+    base,
+    creation,
+    features,
+    introspection,
+    operations,
+)
 
 from .. import driver
 
