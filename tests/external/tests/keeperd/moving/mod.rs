@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::command::run;
-use quorumkv_tests::process::{ReservedPort, keeperd_binary};
+use quorumkv_tests::{ReservedPort, keeperd_binary};
 
 use super::clients::KAZOO;
 use crate::java::class_path;
