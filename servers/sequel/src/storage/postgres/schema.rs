@@ -10,6 +10,9 @@ const FUNCTIONS: &str = concat!(
     include_str!("sessions.sql")
 );
 
+/// Every role calls the functions, also where the default privileges would forbid it. None has `SECURITY DEFINER`.
+const GRANT: &str = "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA sequel TO PUBLIC;";
+
 /// Queries the edition of a database's functions, which equals [`edition`] if they are current.
 pub(super) const EDITION: &str =
     "SELECT prosrc FROM pg_catalog.pg_proc WHERE oid = to_regprocedure('sequel.edition()')";
@@ -21,7 +24,7 @@ pub(super) fn edition() -> String {
 /// The statements that make or replace the functions.
 pub(super) fn functions() -> String {
     format!(
-        "{FUNCTIONS} CREATE OR REPLACE FUNCTION sequel.edition() RETURNS text LANGUAGE sql AS $${}$$;",
+        "{FUNCTIONS} CREATE OR REPLACE FUNCTION sequel.edition() RETURNS text LANGUAGE sql AS $${}$$; {GRANT}",
         edition()
     )
 }
