@@ -98,11 +98,11 @@ pub(super) fn guards(
 ) -> Vec<(Range<usize>, String)> {
     let has_text_parameter = definition.is_some_and(|own| own.have(TEXT_TYPES));
     let mut casts = Casts { tokens, columns, variables: Types::default(), has_text_parameter };
+    definition.into_iter().flat_map(|own| [own, tokens]).for_each(|own| casts.declare(own));
     let operands: Vec<_> = (1..tokens.len()).filter_map(|at| casts.operand(at)).collect();
     if operands.is_empty() || sql.contains(REFUSAL) {
         return Vec::new();
     }
-    definition.into_iter().chain([tokens]).for_each(|own| casts.declare(own));
     let is_ddl = definition.is_none() && tokens.is_one_of(0, &["alter", "create"]);
     // Indexes and generated columns must stay immutable, and PostgreSQL refuses casts of texts in them.
     let is_evaluated =
@@ -177,6 +177,8 @@ impl Casts<'_> {
             self.term_start(at)?
         } else if tokens.is(at, "as") && self.is_time_type(at + 1) {
             self.opening(at).filter(|&open| tokens.follows(open, &["cast"]))? + 1
+        } else if tokens.text(at) == ";" {
+            self.assigned_text(at)?
         } else if tokens.text(at) == ")" {
             let first = tokens.qualified(at - 1);
             let call = first.checked_sub(2)?;
@@ -187,6 +189,20 @@ impl Casts<'_> {
             return None;
         };
         (start < at).then_some(start..at)
+    }
+
+    /// The first token of the name that ends before this one, if PL/pgSQL assigns it to a time and it is a text.
+    fn assigned_text(&self, end: usize) -> Option<usize> {
+        let first = self.tokens.qualified(end - 1);
+        let target = first
+            .checked_sub(3)
+            .filter(|at| (self.tokens.text(at + 1), self.tokens.text(at + 2)) == (":", "="))?;
+        (self.is_time(target) && self.is_among(end - 1, |own| &own.texts)).then_some(first)
+    }
+
+    /// Whether this token is a time type, or a name that is certainly a time.
+    fn is_time(&self, at: usize) -> bool {
+        self.is_time_type(at) || self.is_among(at, |own| &own.times) && !self.is_among(at, |own| &own.texts)
     }
 
     /// The innermost parenthesis or bracket that is open before this token.
@@ -273,10 +289,9 @@ impl Casts<'_> {
         if self.is_cast(literal + 1) || tokens.is(literal + 1, "as") {
             return next.is_some_and(is_cast);
         }
-        let is_time = |at| self.is_among(at, |own| &own.times) && !self.is_among(at, |own| &own.texts);
         let is_operator = |at| matches!(tokens.text(at), ":" | "=" | "<" | ">") || tokens.is(at, "default");
         let before = (0..literal).rfind(|&at| !is_operator(at)).unwrap_or_default();
-        if self.is_time_type(before) || tokens.is(before, "zone") || is_time(before) {
+        if self.is_time(before) || tokens.is(before, "zone") {
             return true;
         }
         let Some(row) = self.opening(literal).filter(|&open| tokens.follows(open, &["values"])) else {

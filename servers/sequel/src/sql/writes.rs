@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use squawk_lexer::TokenKind;
 
-use super::bodies::{Body, MAX_BODY_DEPTH, bodies, is_scalar};
+use super::bodies::{Body, MAX_BODY_DEPTH, bodies, body, is_scalar};
 use super::boundaries::{ENDS_SESSION, ends_session};
 use super::handlers::{RERAISE, catches_missing_extension, unguarded};
 use super::kind::LARGE_OBJECTS;
@@ -303,10 +303,20 @@ fn rewritten(
     }
     if depth > 0 {
         edits.extend(nested_definitions(sql, tokens, catalog, depth));
+        edits.extend((0..tokens.len()).filter_map(|at| dynamic_times(tokens, at)));
         let ends = unguarded(tokens).into_iter().map(|at| tokens.range(at).end);
         edits.extend(ends.map(|end| (end..end, RERAISE.to_owned())));
     }
     edited(sql, edits)
+}
+
+/// The edit for the time keywords of the `EXECUTE` at this token, if its statement is one literal.
+fn dynamic_times(tokens: &Tokens<'_>, execute: usize) -> Option<(Range<usize>, String)> {
+    let at = execute + if tokens.is_call(execute + 1, &["format"]) { 3 } else { 1 };
+    let literal =
+        (tokens.is(execute, "execute") && tokens.text(at + 1) != "|").then(|| body(tokens, at))??;
+    let edits = times::edits(&Tokens::of(&literal.text));
+    (!edits.is_empty()).then(|| (tokens.range(at), literal.quoted(&edited(&literal.text, edits))))
 }
 
 /// The edits for the functions that a body creates, and for the blocks that it executes.
