@@ -194,15 +194,17 @@ impl Casts<'_> {
     /// The first token of the name that ends before this one, if PL/pgSQL assigns it to a time and it is a text.
     fn assigned_text(&self, end: usize) -> Option<usize> {
         let first = self.tokens.qualified(end - 1);
-        let target = first
-            .checked_sub(3)
-            .filter(|at| (self.tokens.text(at + 1), self.tokens.text(at + 2)) == (":", "="))?;
+        let is_assignment = |at: &usize| (self.tokens.text(at + 1), self.tokens.text(at + 2)) == (":", "=");
+        let result = self.tokens.follows(first, &["return"]).then(|| first - 1);
+        let target = result.or_else(|| first.checked_sub(3).filter(is_assignment))?;
         (self.is_time(target) && self.is_among(end - 1, |own| &own.texts)).then_some(first)
     }
 
-    /// Whether this token is a time type, or a name that is certainly a time.
+    /// Whether this token is a time type, a name that is certainly a time, or the `RETURN` of a time.
     fn is_time(&self, at: usize) -> bool {
-        self.is_time_type(at) || self.is_among(at, |own| &own.times) && !self.is_among(at, |own| &own.texts)
+        self.tokens.is(at, "return") && self.variables.times.contains("returns")
+            || self.is_time_type(at)
+            || self.is_among(at, |own| &own.times) && !self.is_among(at, |own| &own.texts)
     }
 
     /// The innermost parenthesis or bracket that is open before this token.
@@ -256,7 +258,7 @@ impl Casts<'_> {
         })
     }
 
-    /// Whether an operand is a text; `None` if its names are unknown.
+    /// Whether an operand is a text; `None` if its names are unknown or ambiguous.
     fn is_text(&self, operand: Range<usize>) -> Option<bool> {
         let tokens = self.tokens;
         let is_value =
@@ -267,6 +269,8 @@ impl Casts<'_> {
         let last = operand.end - 1;
         if tokens.text(last - 1) == ":" && self.is_time_type(last) {
             Some(false)
+        } else if self.is_among(last, |own| &own.texts) && self.is_among(last, |own| &own.times) {
+            None
         } else if operand.clone().any(is_operator)
             || names.clone().any(|at| tokens.is_named(at, TEXT_TYPES) || self.is_among(at, |own| &own.texts))
             || is_parameter && self.has_text_parameter
@@ -300,8 +304,14 @@ impl Casts<'_> {
         let place =
             (row..literal).filter(|&at| tokens.text(at) == "," && self.opening(at) == Some(row)).count();
         let list = row.checked_sub(2).filter(|&at| tokens.text(at) == ")").and_then(|at| self.opening(at));
+        let is_one_word = tokens
+            .text(literal)
+            .split(|letter: char| !letter.is_alphabetic())
+            .filter(|word| !word.is_empty())
+            .count()
+            == 1;
         matches!((tokens.text(literal - 1), tokens.text(literal + 1)), ("(" | ",", ")" | ","))
-            && list.is_none_or(|list| !self.is_among(list + 1 + 2 * place, |own| &own.texts))
+            && list.map_or(is_one_word, |list| self.is_among(list + 1 + 2 * place, |own| &own.times))
     }
 }
 
@@ -339,6 +349,9 @@ mod tests {
             ("('now'::text)::date", true),
             ("INSERT INTO t (note, due) VALUES (f(1, 2), 'now')", true),
             ("INSERT INTO t (due, note) VALUES (f(1, 2), 'now')", false),
+            ("RETURNS date; RETURN 'today'", true),
+            ("RETURNS text; RETURN 'today'", false),
+            ("INSERT INTO t VALUES ('buy now')", false),
             ("INSERT INTO t VALUES ('now'::text)", false),
             ("IF period = 'today' THEN RETURN json_build_object('now', 1)", false),
         ] {

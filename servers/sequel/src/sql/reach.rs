@@ -302,13 +302,15 @@ impl Scan {
 
     /// Adds the literals, as if each were executed.
     fn add_literals(&mut self, tokens: &Tokens<'_>) {
-        for (at, literal) in (0..tokens.len()).filter_map(|at| Some((at, body(tokens, at)?))) {
+        let mut has_update = false;
+        for literal in (0..tokens.len()).filter_map(|at| body(tokens, at)) {
             let inner = Tokens::of(&literal.text);
-            // A lone word is data, and a `SET` that is appended to something belongs to an `UPDATE`.
-            let is_command = literal.text.contains([' ', '(', '\n'])
-                && !(inner.is(0, "set")
-                    && (tokens.text(at.wrapping_sub(1)) == "|" || literal.text.starts_with(' ')));
-            if is_command {
+            has_update |= inner.have(&["alter", "update"]);
+            // A lone word is data, and a `SET` may be the second part of another statement.
+            let is_fragment = inner.is(0, "set")
+                && (literal.text.starts_with(' ')
+                    || has_update && setters(&inner).iter().any(|own| own.name == COMPUTED));
+            if literal.text.contains([' ', '(', '\n']) && !is_fragment {
                 self.add_effects(&inner);
             } else {
                 self.uses.extend([Usage::Call, Usage::Write].map(|usage| (usage, name(&literal.text))));

@@ -96,6 +96,9 @@ fn command(tokens: &Tokens<'_>, first: usize) -> Option<Target> {
         "names" => "client_encoding",
         "xml" => "xmloption",
         "role" => "role",
+        // Prose in a literal, such as "Reset all counters" or "Set 5 aside".
+        "all" if tokens.is_name(at + 1) => return None,
+        _ if !tokens.is_name(at) && !matches!(tokens.text(at), "" | "%") => return None,
         "all" | "authorization" | "session" => COMPUTED,
         _ if !tokens.is_name(at) || tokens.text(at + 1) == "%" => COMPUTED,
         name => name,

@@ -43,10 +43,13 @@ fn a_function_that_catches_all_errors_still_writes() -> Result<()> {
     log.execute(
         &servers,
         0,
-        &format!("CREATE TABLE t (n int); {}; CREATE VIEW v AS SELECT later()", function("later")),
+        &format!(
+            "CREATE TABLE t (n int); {}; CREATE VIEW v AS SELECT later(); CREATE VIEW w AS SELECT earlier()",
+            function("later")
+        ),
     )?;
     let client = log.client(&servers, 0)?;
-    for sql in ["SELECT earlier()", "SELECT later()", "TABLE v"] {
+    for sql in ["SELECT earlier()", "SELECT later()", "TABLE v", "TABLE w"] {
         assert_eq!(value(&log, &client, &[sql])?, "1", "{sql}");
     }
     for sql in ["BEGIN; SELECT earlier()", "BEGIN; SELECT later()"] {
@@ -54,7 +57,7 @@ fn a_function_that_catches_all_errors_still_writes() -> Result<()> {
         log.runtime.block_on(client.batch_execute("COMMIT"))?;
     }
     assert_eq!(value(&log, &client, &["PREPARE p AS SELECT earlier()", "EXECUTE p"])?, "1");
-    assert_eq!(log.rows(&servers, 0)?, 6);
+    assert_eq!(log.rows(&servers, 0)?, 7);
     let found = text(&sequeld(&["check", "--database", &servers.database(0)])?);
     ensure!(found.contains("earlier()") && !found.contains("later()"), "{found}");
     Ok(())

@@ -21,7 +21,7 @@ WITH own AS (
     UNION ALL SELECT DISTINCT r.ev_class, 'write', 'DELETE FROM ' || d.refobjid::regclass FROM pg_rewrite r
         JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass WHERE r.oid >= 16384
 ), sources (name, runs_on, text, has_own_path) AS (
-    SELECT proname, 'call', concat_ws('; ', pg_get_function_arguments(oid),
+    SELECT proname, 'call', concat_ws('; ', pg_get_function_arguments(oid), 'RETURNS ' || pg_get_function_result(oid),
                 CASE WHEN lanname NOT IN ('sql', 'plpgsql') THEN 'EXECUTE' END,
                 CASE WHEN proconfig::text LIKE '%client\_min\_messages=%' THEN 'SET LOCAL client_min_messages' END,
                 'SET LOCAL lock_timeout = ' || quote_literal(substring(proconfig::text FROM '\mlock_timeout=(\w+)')),
