@@ -124,9 +124,12 @@ fn in_text(tokens: &Tokens<'_>, block: Option<usize>, found: &mut Vec<ClockWord>
         let inner = text.get(quote..text.len() - quote).unwrap_or_default();
         let offset = block.unwrap_or(0) + tokens.range(at).start + quote;
         if bodies.binary_search(&at).is_err() {
-            // A literal of a block may be a statement with literals.
-            let bytes = inner.as_bytes();
-            let words = if block.is_some() { in_items(bytes, true) } else { ClockWord::in_value(bytes) };
+            let mut words = ClockWord::in_value(inner.as_bytes());
+            if words.is_empty() && block.is_some() {
+                // A literal of a block may be a statement, with literals and with calls of `now()`.
+                words = in_items(inner.as_bytes(), true);
+                words.retain(|word| !inner[word.range().end..].starts_with('('));
+            }
             found.extend(words.into_iter().map(|word| ClockWord { start: offset + word.start, ..word }));
         } else if tokens.is(0, "do") && block.is_none() {
             // The space keeps all offsets.

@@ -44,10 +44,10 @@ impl Group {
 
     /// Whether its transaction continues after it, or changes its access mode midway.
     pub(super) fn needs_block(&self) -> bool {
-        let statements = || self.executed.iter().map(|bound| &bound.statement);
+        let statements = || self.executed.iter().map(|bound| &bound.statement).chain(&self.last_bound);
         let mut later = statements().skip_while(|own| !own.accesses_tables());
         let sets_default = statements().any(|own| own.access_mode.is_some_and(|mode| mode.of_session));
-        let continues = self.end == End::Flush && !self.executed.is_empty();
+        let continues = self.end == End::Flush && statements().next().is_some();
         let refuses_block =
             |own: &Arc<Prepared>| begins_with(&own.sql, &["cluster", "discard", "reindex", "vacuum"]);
         (continues

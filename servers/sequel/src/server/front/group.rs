@@ -63,6 +63,8 @@ pub(super) struct Group {
     /// Whether it calls a function that hides its write from a read-only transaction, once that is known.
     pub(super) hides_write: Option<bool>,
     pub(super) route: Route,
+    /// The statement of its last `Bind`, which a later group may execute.
+    pub(super) last_bound: Option<Arc<Prepared>>,
     /// Whether it has passed a read barrier.
     pub(super) is_synced: bool,
     /// Whether the session has fetched the current catalog for it.
@@ -97,6 +99,7 @@ impl Group {
             described: Vec::new(),
             hides_write: None,
             route: Route::Direct,
+            last_bound: None,
             is_synced: false,
             has_catalog: false,
             is_revalidated: false,
@@ -141,7 +144,9 @@ impl Group {
                 }
                 b'B' => {
                     let _portal = body.text()?;
-                    group.ensure_prepared(body.text()?, statements, true);
+                    let name = body.text()?;
+                    group.ensure_prepared(name, statements, true);
+                    group.last_bound = statements.named(name);
                     statements.bind(&message)?;
                     group.items.push(Item::Frames(complete(b'2')));
                 }

@@ -6,6 +6,7 @@ use super::unit::{Execution, Unit};
 use super::watch::local_notification;
 use super::{Block, Class, Stage, Steps, is_repeatable};
 use crate::server::front::answers::rows_before_write;
+use crate::server::front::group::End;
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
 use crate::sql::{Dialect, Statement, stores_rows};
@@ -77,6 +78,10 @@ impl Session {
     pub(super) fn forward_messages(&mut self, steps: &mut Steps) {
         let has = |tag| steps.units[0].messages.iter().any(|(message, _)| message.tag() == tag);
         let (binds, parses) = (has(b'B'), has(b'P'));
+        // The portal has to last until the client's `Sync`.
+        if binds && steps.end == End::Flush && !self.open.is_open() {
+            return self.begin_implicitly(steps);
+        }
         if parses && self.wants_turn_early() {
             return self.request_turn(steps);
         }
