@@ -48,6 +48,7 @@ impl Takeover {
         let checks = Checks {
             compares_digest: switch("digest.enabled")? != Some(false),
             requires_log: switch("keeperd.snapshotOnly")? != Some(true),
+            has_other_voters: false,
         };
         let log_dir =
             properties.remove("dataLogDir").map(|text| zoo_cfg::path("dataLogDir", &text)).transpose()?;
@@ -75,6 +76,8 @@ impl Takeover {
             return None;
         };
         server.data_dir = own;
-        server.rescue.is_none().then_some(Source { data_dir, log_dir, checks: self.checks })
+        let voters = server.ensemble.iter().flat_map(|it| it.servers.0.values()).filter(|it| !it.is_observer);
+        let checks = Checks { has_other_voters: voters.count() > 1, ..self.checks };
+        server.rescue.is_none().then_some(Source { data_dir, log_dir, checks })
     }
 }

@@ -195,7 +195,7 @@ fn only_a_command_that_imports_starts_in_zookeepers_directory() {
     let startup = |imports| Config::from_sources(&matches, [].into(), imports).expect("valid");
     assert_eq!(startup(false).config.server.data_dir, data);
     assert_eq!(startup(true).config.server.data_dir, data.join("keeperd"));
-    let checks = Checks { compares_digest: false, requires_log: true };
+    let checks = Checks { compares_digest: false, requires_log: true, has_other_voters: false };
     assert_eq!(startup(true).source, Some(Source { data_dir: data, log_dir: logs, checks }));
     let elsewhere =
         parse(&["--config", &file, "--data-dir", &other.display().to_string()], &[]).expect("valid");

@@ -48,6 +48,10 @@ pub(crate) enum Problem {
         "has a digest at zxid {0:#x} that the znodes do not match: a file is missing, damaged or from another server. With digest.enabled=false in zoo.cfg, they are imported as they are"
     )]
     Digest(i64),
+    #[error(
+        "has the transaction {0:#x}, which does not fit the znodes before it: a log is missing or truncated. With digest.enabled=false in zoo.cfg, they are imported as they are"
+    )]
+    Misfit(i64),
     #[error("has no snapshot, although there are transaction logs: check dataDir")]
     NoSnapshot,
     #[error(

@@ -49,9 +49,9 @@ impl Image {
         Ok(())
     }
 
-    /// Applies a transaction that some znodes may reflect already.
-    pub(super) fn replay(&mut self, txn: &Txn) {
-        self.change(&txn.change, txn);
+    /// Applies a transaction that some znodes may reflect already. Returns whether it [fitted](Self::fits).
+    pub(super) fn replay(&mut self, txn: &Txn) -> bool {
+        self.change(&txn.change, txn)
     }
 
     /// Builds the tree, once the whole log is replayed.
@@ -95,7 +95,25 @@ impl Image {
         Ok(())
     }
 
-    fn change(&mut self, change: &Change, txn: &Txn) {
+    /// Whether a leader with these znodes could have issued the change.
+    fn fits(&self, change: &Change) -> bool {
+        let follows = |path: &str, counter: fn(&Node) -> i32, next: i32| {
+            self.nodes.get(path).is_some_and(|node| next <= counter(node).saturating_add(1))
+        };
+        match change {
+            Change::Create { path, parent_creations, .. } => {
+                !self.nodes.contains_key(path)
+                    && path::parent(path).is_some_and(|it| follows(it, Node::creations, *parent_creations))
+            }
+            Change::Delete { path } => self.nodes.contains_key(path),
+            Change::SetData { path, version, .. } => follows(path, |node| node.version, *version),
+            Change::SetAcl { path, version, .. } => follows(path, |node| node.aversion, *version),
+            _ => true,
+        }
+    }
+
+    fn change(&mut self, change: &Change, txn: &Txn) -> bool {
+        let mut fits = self.fits(change);
         match change {
             Change::CreateSession { timeout_ms, .. } | Change::ResumeSession { timeout_ms } => {
                 self.sessions.insert(txn.session, *timeout_ms);
@@ -128,8 +146,9 @@ impl Image {
                 }
             }
             Change::Check => {}
-            Change::Multi(changes) => changes.iter().for_each(|change| self.change(change, txn)),
+            Change::Multi(changes) => changes.iter().for_each(|change| fits &= self.change(change, txn)),
         }
+        fits
     }
 
     /// The parent changes even if the child is gone already, because the snapshot took the parent earlier.

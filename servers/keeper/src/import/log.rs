@@ -3,6 +3,7 @@
 //! After the header, each record is an Adler-32 in 8 bytes, a length, the transaction, and the byte `B`.
 //! ZooKeeper extends the file with zeros ahead of its writes. So a write that a kill has torn ends in zeros,
 //! whereas a file that ends within a record was cut afterwards, and may have lost acknowledged writes.
+//! The exception is a record that is longer than the zeros ahead of it.
 
 use std::io::{self, BufRead};
 
@@ -17,6 +18,9 @@ pub(super) const END_OF_RECORD: u8 = b'B';
 
 /// The length of a record's checksum and length.
 const PREFIX_BYTES: usize = 12;
+
+/// ZooKeeper keeps at least this many zeros ahead of a record, less its prefix.
+const MIN_PADDING_BYTES: usize = 4096 - PREFIX_BYTES;
 
 /// The next part of a log.
 #[derive(PartialEq, Eq, Debug)]
@@ -41,6 +45,10 @@ impl<R: BufRead> LogReader<R> {
     pub(super) fn new(mut input: R) -> Result<Self, Problem> {
         let header = format::read_array(&mut input)?;
         format::check_header(&header, MAGIC)?;
+        if input.fill_buf()?.is_empty() {
+            // ZooKeeper creates a log only for a record.
+            return Err(Problem::Truncated);
+        }
         Ok(Self { input, offset: header.len() })
     }
 
@@ -55,7 +63,13 @@ impl<R: BufRead> LogReader<R> {
         let mut prefix = Decoder::new(&prefix);
         let checksum = u32::try_from(prefix.long()?).map_err(|_| self.damaged())?;
         let length = bounded("the length of a transaction", prefix.int()?, MAX_RECORD_BYTES)?;
-        let txn = format::read_bytes(&mut self.input, length)?;
+        let txn = format::read_at_most(&mut self.input, length)?;
+        if self.input.fill_buf()?.is_empty() {
+            // Prefix, transaction and last byte of a long record are three writes.
+            let is_torn =
+                txn.len() >= MIN_PADDING_BYTES && (is_zero(&txn) || adler32_slice(&txn) == checksum);
+            return if is_torn { Ok(Record::Torn) } else { Err(Problem::Truncated) };
+        }
         match format::read_array(&mut self.input)? {
             [END_OF_RECORD] if adler32_slice(&txn) == checksum => {
                 self.offset += PREFIX_BYTES + length + 1;

@@ -46,12 +46,14 @@ pub(crate) struct Source {
     pub(crate) checks: Checks,
 }
 
-/// The checks that an operator can waive.
+/// The settings that decide how strictly the files are checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Checks {
     pub(crate) compares_digest: bool,
     /// Snapshots without any log usually mean a forgotten `dataLogDir`.
     pub(crate) requires_log: bool,
+    /// Whether other servers can supply the writes that this one had not logged yet.
+    pub(crate) has_other_voters: bool,
 }
 
 /// Whether ZooKeeper has used this directory.

@@ -34,19 +34,20 @@ pub(super) fn recover(files: &Files, checks: Checks) -> Result<Option<Recovered>
             return Err(Problem::NoLog.at(&files.log_folder));
         }
     }
-    let (base, Snapshot { image, newest_zxid, digest }) = newest_complete(files)?;
-    let digest = digest.filter(|digest| digest.zxid == base.zxid).map(|digest| (digest, &*base.path));
-    let mut replay = Replay { image, last: base.zxid, last_path: &base.path, digest };
-    let first = files.logs.iter().rposition(|log| log.zxid - 1 <= base.zxid).unwrap_or(0);
-    for log in &files.logs[first..] {
-        replay.read_log(log).map_err(in_file(&log.path))?;
-    }
-    let Replay { image, last, last_path, digest } = replay;
-    // Even an unfinished snapshot proves that the transaction in its name existed.
-    let named = files.snapshots.iter().filter(|file| counter(file.zxid) != 0).map(|file| (file.zxid, file));
-    if let Some((needed, file)) = named.chain([(newest_zxid, base)]).find(|(needed, _)| *needed > last) {
-        return Err(Problem::AheadOfLog { needed, last }.at(&file.path));
-    }
+    let Replay { image, base, newest_zxid, last, last_path, digest, .. } = match Replay::run(
+        files,
+        &files.snapshots,
+        checks,
+    ) {
+        Err(ImportError::File { path, problem: Problem::AheadOfLog { .. } })
+            if checks.has_other_voters && has_log_of_newest_snapshot(files) =>
+        {
+            // A server applies what a quorum has logged, even before its own log has it.
+            tracing::warn!(path = %path.display(), "the snapshot is ahead of the log; using the previous one");
+            Replay::run(files, &files.snapshots[..files.snapshots.len() - 1], checks)?
+        }
+        replayed => replayed?,
+    };
     if let Some((digest, path)) = digest.filter(|_| checks.compares_digest) {
         digest.check(&image).map_err(in_file(path))?;
         tracing::info!("the znodes match ZooKeeper's digest");
@@ -62,18 +63,25 @@ pub(super) fn recover(files: &Files, checks: Checks) -> Result<Option<Recovered>
     Ok(Some(Recovered { tree, epoch, zxid: if counter(last) == 0 { newest_zxid } else { last } }))
 }
 
+/// ZooKeeper begins a log with each snapshot, at about the same zxid. If the newest log belongs to the snapshot
+/// before, then the log does not merely lag, but one is missing.
+fn has_log_of_newest_snapshot(files: &Files) -> bool {
+    let ([.., previous, newest], Some(log)) = (&files.snapshots[..], files.logs.last()) else { return false };
+    log.zxid > previous.zxid.max(newest.zxid - counter(newest.zxid)).midpoint(newest.zxid)
+}
+
 /// ZooKeeper writes most snapshots in place, so a kill can leave the newest ones unfinished.
-fn newest_complete(files: &Files) -> Result<(&DataFile, Snapshot), ImportError> {
-    for file in files.snapshots.iter().rev() {
+fn newest_complete(snapshots: &[DataFile]) -> Result<Option<(&DataFile, Snapshot)>, ImportError> {
+    for file in snapshots.iter().rev() {
         tracing::info!(path = %file.path.display(), "reading ZooKeeper's snapshot");
         match snapshot::read(files::open(&file.path).map_err(in_file(&file.path))?, file.compression()) {
-            Err(Problem::Truncated) if *file != files.snapshots[0] => {
+            Err(Problem::Truncated) if *file != snapshots[0] => {
                 tracing::warn!(path = %file.path.display(), "the snapshot is unfinished; replaying more of the log");
             }
-            read => return Ok((file, read.map_err(in_file(&file.path))?)),
+            read => return Ok(Some((file, read.map_err(in_file(&file.path))?))),
         }
     }
-    Err(Problem::NoSnapshot.at(&files.snapshot_folder))
+    Ok(None)
 }
 
 /// The position of a transaction within its epoch. The first has 1.
@@ -83,6 +91,12 @@ const fn counter(zxid: i64) -> i64 {
 
 struct Replay<'a> {
     image: Image,
+    checks: Checks,
+    /// The snapshot, and the newest transaction that shows in it.
+    base: &'a DataFile,
+    newest_zxid: i64,
+    /// The last transaction of each epoch that was passed.
+    epoch_ends: Vec<i64>,
     /// The last transaction that was applied, and its file.
     last: i64,
     last_path: &'a Path,
@@ -91,6 +105,34 @@ struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
+    /// Replays the logs over one of these snapshots.
+    fn run(files: &'a Files, snapshots: &'a [DataFile], checks: Checks) -> Result<Self, ImportError> {
+        let (base, Snapshot { image, newest_zxid, digest }) =
+            newest_complete(snapshots)?.ok_or_else(|| Problem::NoSnapshot.at(&files.snapshot_folder))?;
+        let (last, last_path) = (base.zxid, &*base.path);
+        let digest = digest.filter(|digest| digest.zxid == last).map(|digest| (digest, last_path));
+        let mut replay =
+            Self { image, checks, base, newest_zxid, epoch_ends: Vec::new(), last, last_path, digest };
+        let first = files.logs.iter().rposition(|log| log.zxid - 1 <= last).unwrap_or(0);
+        for log in &files.logs[first..] {
+            replay.read_log(log).map_err(in_file(&log.path))?;
+        }
+        replay.check_reached(newest_zxid).map_err(in_file(&base.path))?;
+        // Even an unfinished snapshot proves that the transaction in its name existed.
+        for file in snapshots.iter().filter(|file| counter(file.zxid) != 0) {
+            replay.check_reached(file.zxid).map_err(in_file(&file.path))?;
+        }
+        Ok(replay)
+    }
+
+    fn check_reached(&self, needed: i64) -> Result<(), Problem> {
+        let mut ends = self.epoch_ends.iter().copied().chain([self.last]);
+        match ends.rfind(|end| end >> 32 <= needed >> 32) {
+            Some(last) if last < needed => Err(Problem::AheadOfLog { needed, last }),
+            _ => Ok(()),
+        }
+    }
+
     fn read_log(&mut self, log: &'a DataFile) -> Result<(), Problem> {
         let path = log.path.display();
         tracing::info!(%path, "reading ZooKeeper's log");
@@ -119,7 +161,14 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         self.check_gap(txn.zxid)?;
-        self.image.replay(&txn);
+        if txn.zxid >> 32 > self.last >> 32 {
+            self.epoch_ends.push(self.last);
+        }
+        // Zxids do not show that the end of an epoch is missing. Without a digest, only a later misfit does.
+        let must_fit = txn.zxid >> 32 > self.base.zxid.max(self.newest_zxid) >> 32 && digest.is_none();
+        if !self.image.replay(&txn) && must_fit && self.checks.compares_digest {
+            return Err(Problem::Misfit(txn.zxid));
+        }
         (self.last, self.last_path) = (txn.zxid, path);
         if digest.is_some() || !matches!(txn.change, Change::Check | Change::CreateSession { .. }) {
             self.digest = digest.map(|digest| (digest, path));

@@ -23,7 +23,7 @@ struct ZooKeeper {
 impl ZooKeeper {
     fn with(files: &[(&str, &[u8])]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let checks = Checks { compares_digest: true, requires_log: true };
+        let checks = Checks { compares_digest: true, requires_log: true, has_other_voters: false };
         let source = Source { data_dir: directory.path().into(), log_dir: directory.path().into(), checks };
         let made = Self { source, _directory: directory };
         fs::create_dir(made.path("")).expect("created");
@@ -143,6 +143,56 @@ fn missing_files_are_refused() {
     assert_eq!(bare.tree(), history.trees[9]);
     let never_joined = ZooKeeper::with(&[("snapshot.0", &first), ("currentEpoch", b"0")]);
     assert!(never_joined.recover().expect("accepted").is_none());
+}
+
+#[test]
+fn a_long_record_can_be_torn_beyond_the_padding() {
+    let mut history = History::random(1, 3);
+    history.txns[2].change =
+        Change::SetData { path: "/".into(), data: Some(vec![1; 9000].into()), version: 1 };
+    let (zookeeper, log) = (ZooKeeper::of(&history), log_of(&history.txns));
+    let prefix_end = log_of(&history.txns[..2]).len() - PADDING + 12;
+    for torn in [&log[..log.len() - PADDING - 1], &[&log[..prefix_end], &[0; 5000]].concat()] {
+        zookeeper.write("log.1", torn);
+        assert_eq!(zookeeper.tree(), history.trees[2]);
+    }
+    for end in [0, 16, 8000] {
+        zookeeper.write("log.1", &log[..end]);
+        zookeeper.assert_refused("log.1 is truncated");
+    }
+}
+
+#[test]
+fn the_log_of_a_member_may_lag_behind_its_snapshot_but_not_be_missing() {
+    let history = History::random(5, 60);
+    let mut zookeeper = ZooKeeper::of(&history);
+    zookeeper.write("log.1", &log_of(&history.txns[..8]));
+    zookeeper.write("snapshot.8", &history.snapshot(8, 20));
+    zookeeper.source.checks.has_other_voters = true;
+    zookeeper.assert_refused("snapshot.8 needs the log");
+    zookeeper.write("log.9", &log_of(&history.txns[8..10]));
+    assert_eq!(zookeeper.tree(), history.trees[10]);
+    zookeeper.source.checks.has_other_voters = false;
+    zookeeper.assert_refused("snapshot.8 needs the log");
+}
+
+#[test]
+fn a_later_epoch_does_not_hide_the_missing_end_of_an_earlier_one() {
+    let history = History::random(5, 60);
+    let zookeeper = ZooKeeper::of(&history);
+    let later: Vec<_> = history.txns[30..]
+        .iter()
+        .zip((1 << 32) + 1..)
+        .map(|(txn, zxid)| Txn { zxid, ..txn.clone() })
+        .collect();
+    zookeeper.write("log.100000001", &log_of(&later));
+    zookeeper.write("log.1", &log_of(&history.txns[..30]));
+    assert_eq!(zookeeper.tree().len(), history.trees[60].len());
+    zookeeper.write("log.1", &log_of(&history.txns[..2]));
+    zookeeper.assert_refused("log.100000001 has the transaction");
+    zookeeper.write("log.100000001", &log_of(&[Txn { change: Change::Check, ..later[0].clone() }]));
+    zookeeper.write("snapshot.9", b"");
+    zookeeper.assert_refused("snapshot.9 needs the log up to zxid 0x9, which ends at 0x2");
 }
 
 #[test]

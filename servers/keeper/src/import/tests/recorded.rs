@@ -11,7 +11,7 @@ use crate::import::log::{LogReader, Record};
 use crate::import::recover::recover;
 use crate::import::{Checks, Source, snapshot, txn};
 
-const CHECKS: Checks = Checks { compares_digest: true, requires_log: true };
+const CHECKS: Checks = Checks { compares_digest: true, requires_log: true, has_other_voters: false };
 
 fn versions() -> Vec<Files> {
     let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/zookeeper")).expect("listed");
@@ -51,7 +51,7 @@ fn the_digest_matches_after_every_transaction() {
             let mut reader = LogReader::new(files::open(&log.path).expect("opened")).expect("a log");
             while let Record::Txn(bytes) = reader.record().expect("intact") {
                 let (txn, digest) = txn::decode(&bytes).expect("a transaction");
-                image.replay(&txn);
+                assert!(image.replay(&txn), "{log:?}: {txn:?}");
                 assert!(digest.is_none_or(|digest| digest.check(&image).is_ok()), "{log:?}: {txn:?}");
                 compared += usize::from(digest.is_some());
             }
