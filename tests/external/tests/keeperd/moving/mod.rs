@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorumkv_tests::cluster::keeperd_binary;
 use quorumkv_tests::command::run;
-use quorumkv_tests::{ReservedPort, keeperd_binary};
+use quorumkv_tests::zookeeper::ReservedPort;
 
 use super::clients::KAZOO;
 use crate::java::class_path;
