@@ -102,6 +102,38 @@ pub struct OpenTurn {
     pub seconds: u64,
 }
 
+/// What a turn was taken for. It travels in the description of the client, which older versions only show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnPurpose {
+    /// A transaction that ends without another message of its client.
+    OneMessage,
+    /// The row locks of an open transaction, such as a worker's.
+    RowLocks,
+    /// Anything else.
+    Other,
+}
+
+impl TurnPurpose {
+    /// The end of the description.
+    #[must_use]
+    pub const fn suffix(self) -> &'static str {
+        match self {
+            Self::OneMessage => " (one message)",
+            Self::RowLocks => " (locks rows)",
+            Self::Other => "",
+        }
+    }
+}
+
+impl OpenTurn {
+    /// What it was taken for.
+    #[must_use]
+    pub fn purpose(&self) -> TurnPurpose {
+        let mut marked = [TurnPurpose::OneMessage, TurnPurpose::RowLocks].into_iter();
+        marked.find(|purpose| self.client.ends_with(purpose.suffix())).unwrap_or(TurnPurpose::Other)
+    }
+}
+
 /// The published state of a server whose turn is next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {

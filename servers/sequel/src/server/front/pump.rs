@@ -210,7 +210,8 @@ impl Pump<'_> {
         match command {
             Command::Take => {
                 self.cancellation.set(self.cancelled.notified());
-                self.turn = Slot::take(&self.front.orderer, self.description, self.session.locks.expected);
+                let client = [self.description, self.session.turn_purpose().suffix()].concat();
+                self.turn = Slot::take(&self.front.orderer, client, self.session.locks.expected);
             }
             Command::Fill(fill) => {
                 if let Some(agent) = self.agent {

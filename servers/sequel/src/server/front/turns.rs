@@ -76,7 +76,7 @@ pub(super) struct Queued<'a> {
 
 impl<'a> Slot<'a> {
     /// Orders a turn for the client with this description.
-    pub(super) fn take(orderer: &'a Orderer, client: &'a str, locking: Locking) -> Self {
+    pub(super) fn take(orderer: &'a Orderer, client: String, locking: Locking) -> Self {
         let granted = async move {
             // Clients that poll during a long turn would fill the log with turns that they give up.
             if (locking.has_nowait || locking.skips)
@@ -86,7 +86,7 @@ impl<'a> Slot<'a> {
             }
             let mut retries = RETRIES;
             loop {
-                match orderer.take_turn(client.to_owned()).await {
+                match orderer.take_turn(client.clone()).await {
                     Err(Answer::NotOrdered(_)) if retries > 0 && orderer.is_healthy() => retries -= 1,
                     result => return result,
                 }
@@ -155,8 +155,9 @@ fn overdue(limit: Duration) -> Message {
 
 fn idle(limit: Duration) -> Message {
     let limit = humantime::format_duration(limit);
-    let message =
-        format!("terminating connection because it was idle for {limit} in a transaction that has written");
+    let message = format!(
+        "terminating connection because it was idle for {limit} in a transaction that has written or locked"
+    );
     Message::error("25P03", message).hint(
         "Nothing was written. All other writes wait for such a transaction, also those of the same program on \
          another connection. SET sequel.turn_idle_timeout = '1min' raises the limit.",

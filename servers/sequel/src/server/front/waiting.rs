@@ -42,7 +42,7 @@ impl Front {
             }
         }
         let Some(wait) = &mut queued.wait else { return Ok(()) };
-        match wait.check(queued.since.elapsed(), self.orderer.open_turn().map(|turn| turn.position)) {
+        match wait.check(queued.since.elapsed(), self.orderer.open_turn().as_ref()) {
             Some(Surrender::Skips(tag)) => session.skip_all_rows(tag),
             Some(Surrender::Fails(error)) => session.on_no_turn(refused(&error)),
             None if queued.probed.elapsed() >= PROBE_EVERY => {
@@ -74,8 +74,9 @@ impl Front {
                 () = &mut cancelled => return Ok(Some(cancellation())),
                 () = sleep(TICK) => {}
             }
-            let turn = self.orderer.open_turn().map(|turn| turn.position);
-            if let Some(Surrender::Fails(error)) = wait.check(since.elapsed(), turn) {
+            if let Some(Surrender::Fails(error)) =
+                wait.check(since.elapsed(), self.orderer.open_turn().as_ref())
+            {
                 return Ok(Some(refused(&error)));
             }
         }

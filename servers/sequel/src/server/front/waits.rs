@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::locks::timed_out;
+use crate::core::turn::{OpenTurn, TurnPurpose};
 use crate::sql::Locking;
 use crate::wire::Message;
 
@@ -48,8 +49,8 @@ impl Wait {
         has_nowait || skips || lock_timeout.is_some() || statement_timeout.is_some()
     }
 
-    /// Checks the limits. `turn` is the position of the open turn, if any.
-    pub(super) fn check(&mut self, waited: Duration, turn: Option<u64>) -> Option<Surrender> {
+    /// Checks the limits.
+    pub(super) fn check(&mut self, waited: Duration, turn: Option<&OpenTurn>) -> Option<Surrender> {
         let Locking { has_nowait, skips, lock_timeout, statement_timeout, .. } = self.limits;
         if statement_timeout.is_some_and(|limit| waited >= limit) {
             return Some(Surrender::Fails(Message::error(
@@ -57,13 +58,21 @@ impl Wait {
                 "canceling statement due to statement timeout",
             )));
         }
-        self.blocker.take_if(|(position, _)| Some(*position) != turn);
-        let blocked = waited.saturating_sub(self.blocker.get_or_insert((turn?, waited)).1);
+        let turn = turn?;
+        self.blocker.take_if(|(position, _)| *position != turn.position);
+        let blocked = waited.saturating_sub(self.blocker.get_or_insert((turn.position, waited)).1);
         let is_late = lock_timeout.is_some_and(|limit| waited >= limit);
+        let may_skip = match turn.purpose() {
+            // No client can prolong it, so it is awaited like a write without a turn.
+            TurnPurpose::OneMessage => false,
+            TurnPurpose::RowLocks => skips,
+            // An error ends many a worker for good, and this turn is unlikely to concern its jobs.
+            TurnPurpose::Other => self.tag.is_some(),
+        };
         if let Some(tag) = self.tag {
-            return (is_late || blocked >= PATIENCE).then_some(Surrender::Skips(tag));
+            return (is_late || may_skip && blocked >= PATIENCE).then_some(Surrender::Skips(tag));
         }
-        if has_nowait && blocked >= PATIENCE || skips && blocked >= PATIENCE_BEFORE_ERROR {
+        if has_nowait && blocked >= PATIENCE || may_skip && blocked >= PATIENCE_BEFORE_ERROR {
             let error = Message::error(
                 "55P03",
                 "could not obtain lock, because another transaction has the turn to write",
@@ -78,10 +87,32 @@ impl Wait {
 mod tests {
     use super::*;
 
+    fn turn(position: u64, purpose: TurnPurpose) -> OpenTurn {
+        OpenTurn { position, sender: 1, client: format!("ann{}", purpose.suffix()), seconds: 0 }
+    }
+
+    #[test]
+    fn skip_locked_fails_only_behind_an_open_transaction_that_locks_rows() {
+        for (purpose, tag, expected) in [
+            (TurnPurpose::OneMessage, None, None),
+            (TurnPurpose::OneMessage, Some("SELECT 0"), None),
+            (TurnPurpose::Other, None, None),
+            (TurnPurpose::Other, Some("SELECT 0"), Some(Surrender::Skips("SELECT 0"))),
+        ] {
+            let mut wait = Wait::new(Locking { skips: true, ..Locking::default() }, [None; 2], tag);
+            let ends =
+                [0, 9].map(|seconds| wait.check(Duration::from_secs(seconds), Some(&turn(1, purpose))));
+            assert_eq!(ends, [None, expected], "{purpose:?}");
+        }
+    }
+
     /// When and how a wait ends within 10 s, if each turn lasts this many milliseconds.
     fn end(mut wait: Wait, length: u64) -> Option<(u64, String)> {
         (0..10_000_u64).find_map(|now| {
-            match wait.check(Duration::from_millis(now), now.checked_div(length))? {
+            match wait.check(
+                Duration::from_millis(now),
+                now.checked_div(length).map(|position| turn(position, TurnPurpose::RowLocks)).as_ref(),
+            )? {
                 Surrender::Skips(tag) => Some((now, tag.to_owned())),
                 Surrender::Fails(error) => Some((now, error.code)),
             }

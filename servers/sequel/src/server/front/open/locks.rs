@@ -1,8 +1,10 @@
 //! What locks add to the statements of an open transaction (`front::locks`, `front::waits`).
 
 use super::exchange::{Exchange, Role};
-use super::{Stage, Steps};
+use super::{Block, Class, Stage, Steps};
 use crate::core::locks::Lock;
+use crate::core::turn::TurnPurpose;
+use crate::server::front::group::End;
 use crate::server::front::session::{Session, State};
 use crate::server::front::turns::Command;
 use crate::sql::tag_without_rows;
@@ -12,6 +14,25 @@ impl Session {
     /// Whether the client has rows of the running statement, which therefore cannot be repeated.
     pub(in crate::server::front) fn has_sent_rows(&self) -> bool {
         matches!(&self.state, State::Stepping(steps) if steps.exchange.has_rows)
+    }
+
+    /// What the session requests its turn for.
+    pub(in crate::server::front) fn turn_purpose(&self) -> TurnPurpose {
+        match (self.is_self_contained(), self.locks.expected.locks_rows) {
+            (true, _) => TurnPurpose::OneMessage,
+            (false, true) => TurnPurpose::RowLocks,
+            (false, false) => TurnPurpose::Other,
+        }
+    }
+
+    /// Whether the transaction ends without another message of the client.
+    fn is_self_contained(&self) -> bool {
+        let State::Stepping(steps) = &self.state else { return false };
+        let mut statements =
+            steps.units.iter().flat_map(|unit| &unit.execution).map(|own| &own.bound.statement);
+        self.open.block == Block::Implicit
+            && steps.end == End::Ready
+            && !statements.any(|statement| statement.copies_in || *statement.class() == Class::Begin)
     }
 
     /// Begins an attempt at the first unit.
