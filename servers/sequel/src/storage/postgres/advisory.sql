@@ -86,7 +86,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- After a statement that may have taken locks which no other server knows of.
+-- After a statement that may have taken locks which no other server knows of. ShareUpdateExclusiveLock is permitted for ANALYZE.
 CREATE OR REPLACE FUNCTION sequel.check_locks(has_turn boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT has_turn AND EXISTS (SELECT FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() AND locktype = 'relation'
