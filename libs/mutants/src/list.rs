@@ -314,6 +314,40 @@ mutants! {
     ObserverPromoted,
     /// A rescued ensemble continues with the zxids of the rescued server.
     RescueRepeatsZxids,
+    /// A keeper serves before it has asked the listed servers for a successor.
+    ServesBeforeAsking,
+    /// A running keeper never looks for a successor.
+    AsksOnlyAtStart,
+    /// A survivor without a list answers no probes.
+    SurvivorHides,
+    /// A successor forgets all but its last ancestor.
+    OnlyParentRemembered,
+    /// A keeper gives way to a successor that lacks its writes.
+    LaterWritesSuperseded,
+    /// A keeper refuses a successor that has missed only elections and sessions.
+    ElectionCountsAsWrite,
+    /// Superseded keepers serve again while the newer server is down.
+    RivalForgotten,
+    /// A keeper that was started alone keeps serving although others hold later writes.
+    StaleSurvivorServes,
+    /// A shrink is undone although clients have written since.
+    SurvivorDropsWrites,
+    /// A list of one takes effect while other members run.
+    ShrinksBesideMembers,
+    /// A list of one shrinks an ensemble that has grown by `reconfig`.
+    OutdatedListShrinks,
+    /// A removed or rescued directory votes again.
+    RetiredServerServes,
+    /// A keeper is rescued while a quorum runs.
+    RescueBesideQuorum,
+    /// A keeper whose rescue is spent founds an empty ensemble.
+    SpentRescueFounds,
+    /// Old directories ignore a newer ensemble whose lineage does not name theirs.
+    OldServersOutvoteRestore,
+    /// Empty keepers wait forever for members that have lost their disks.
+    EmptyServersKeepWaiting,
+    /// A keeper that is down counts as one without data.
+    SilentServerIsEmpty,
 
     // Clusters of brokers (docs/brokerd/design.md).
     /// Records are acknowledged when the leader has them.

@@ -133,13 +133,13 @@ fn mark_earlier_rescue(
     present: &Identity,
     options: &Options,
 ) -> Result<(), OpenError> {
-    let lineage = Provenance::read(target.path())?.lineage;
-    if let Some(ensemble) = ensemble_of(present)
-        && lineage.ancestors.is_empty()
-        && lineage.seed.is_none()
-        && Identity::read(from)?.is_some()
-        && read_holdings(target, present)?.rescued_ms().is_some()
-    {
+    let mut situation = Situation::new(present.clone(), Provenance::read(target.path())?, None);
+    let lineage = &situation.provenance.lineage;
+    if !lineage.ancestors.is_empty() || lineage.seed.is_some() || Identity::read(from)?.is_none() {
+        return Ok(());
+    }
+    situation.loaded(&read_holdings(target, present)?);
+    if let Some(ensemble) = ensemble_of(present).filter(|_| situation.provenance.lineage.begun_ms > 0) {
         mark_rescued(DataDirectory::open(from, &options.faults)?.path(), ensemble, &options.faults)?;
     }
     Ok(())

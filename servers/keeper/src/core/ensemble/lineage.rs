@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::{ClusterId, EntryId};
 use serde::{Deserialize, Serialize};
@@ -82,6 +83,7 @@ impl Lineage {
         let State { applied: last, members, .. } = &holdings.state;
         let parent = Ancestor { ensemble, quorum: members.quorum(), last: *last, digest: holdings.digest() };
         let earlier = self.ancestors.iter().skip((self.ancestors.len() + 1).saturating_sub(MAX_ANCESTORS));
+        let earlier = earlier.filter(|_| mutant!(OnlyParentRemembered => false, else true));
         Self {
             ancestors: earlier.cloned().chain([parent]).collect(),
             begun_ms: time_ms.max(self.begun_ms.saturating_add(1)),
@@ -127,7 +129,7 @@ impl Holdings {
 
     /// When the last rescue of this data took place. Released builds have left no lineage, but only a rescue
     /// issues a zxid whose lower half is zero.
-    pub(crate) fn rescued_ms(&self) -> Option<i64> {
+    pub(super) fn rescued_ms(&self) -> Option<i64> {
         let stat = self.state.tree.get(CONFIG)?.stat();
         (stat.mzxid > 0 && stat.mzxid.trailing_zeros() >= 32).then_some(stat.mtime)
     }
@@ -135,8 +137,10 @@ impl Holdings {
     /// Whether the server that left this ensemble had all acknowledged writes that are here. Zxids cannot
     /// tell, because a leader reuses those of entries that were never committed.
     pub(super) fn is_included_in(&self, left: &Ancestor) -> bool {
+        mutant!(LaterWritesSuperseded => return true);
         // Its log would have won an election against this one.
         let is_behind = self.state.applied <= left.last;
+        mutant!(ElectionCountsAsWrite => return is_behind);
         // Otherwise the rest must be only elections and sessions, as when servers are stopped one by one.
         let has_last_write = self.last_write.epoch == left.last.epoch && self.last_write <= left.last;
         is_behind || has_last_write || self.has_znodes_of(left)

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId};
 
 use super::survey::Phase;
-use super::{Answer, Config, Holdings, Identity, Provenance, Roster, Standing, Survey, introduce};
+use super::{Answer, Config, Holdings, Identity, Lineage, Provenance, Roster, Standing, Survey, introduce};
 use crate::core::server_list::has_stored_list;
 use crate::core::state::State;
 
@@ -53,9 +54,13 @@ impl Situation {
         let state = holdings.state();
         self.runs(state, (state.applied, &state.members), false);
         self.phase = Phase::Checking;
-        let lineage = &mut self.provenance.lineage;
-        if lineage.begun_ms == 0 && lineage.seed.is_none() {
-            lineage.begun_ms = holdings.rescued_ms().unwrap_or_default();
+        if self.provenance.lineage == Lineage::default() {
+            // The earliest rescues have left no time either. Their trace is a zxid with the epoch of an ensemble
+            // at a server that began alone, and that no removal has left alone.
+            let may_have_shrunk = self.members.id != EntryId::ZERO && (self.has_stored_list || self.is_pod);
+            let is_alone = self.identity.is_single() && self.others().next().is_none();
+            let is_rescued = is_alone && !may_have_shrunk && state.tree.last_zxid() >> 32 > 0;
+            self.provenance.lineage.begun_ms = holdings.rescued_ms().unwrap_or(is_rescued.into());
         }
     }
 
@@ -101,7 +106,7 @@ impl Situation {
     pub(super) fn may_bootstrap_with(&self, answer: &Answer, survey: &Survey) -> bool {
         if !answer.introduction.has_begun {
             // An operator who asks for a rescue does not want an empty ensemble.
-            return !self.has_spent_rescue;
+            return mutant!(SpentRescueFounds => true, else !self.has_spent_rescue);
         }
         let mut founders = answer.introduction.ensemble.iter().flat_map(|(_, members)| members);
         // Otherwise empty servers could pass the id of a lost ensemble on to each other forever.
@@ -117,8 +122,8 @@ impl Situation {
         let extended = self.ensemble().map(|ensemble| lineage.extended(ensemble, holdings, time_ms));
         let logged = self.members.member(self.identity.node).and_then(address);
         Provenance {
-            lineage: super::Lineage { is_shrunk, ..extended.unwrap_or_default() },
-            former_address: logged.or_else(|| former_address.clone()),
+            lineage: Lineage { is_shrunk, ..extended.unwrap_or_default() },
+            former_address: mutant!(SurvivorHides => None, else logged.or_else(|| former_address.clone())),
             ..Provenance::default()
         }
     }

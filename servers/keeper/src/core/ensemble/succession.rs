@@ -6,6 +6,8 @@
 
 use std::cmp::Reverse;
 
+use quorumkv_mutants::mutant;
+
 use super::survey::Phase;
 use super::{Answer, Holdings, Obstacle, Provenance, Situation, Survey, Verdict};
 
@@ -13,19 +15,21 @@ impl Situation {
     /// Decides what a server that has begun, and has [loaded](Self::loaded) these holdings, does with them.
     #[must_use]
     pub fn decide(&self, survey: &Survey, holdings: &Holdings) -> Verdict {
+        mutant!(ServesBeforeAsking => if !self.is_listed_alone() && !self.is_empty() { return Verdict::Serve });
         self.objection(survey, Some(holdings)).or_else(|| self.remember_list()).unwrap_or(Verdict::Serve)
     }
 
     /// Whether a running server has to stop, and to [decide](Self::decide) again with its log at rest.
     #[must_use]
     pub fn must_stop(&self, survey: &Survey) -> bool {
-        self.objection(survey, None).is_some()
+        mutant!(AsksOnlyAtStart => false, else self.objection(survey, None).is_some())
     }
 
     /// The address of a server which shows that this data needs no rescue: its ensemble has a quorum, or a
     /// successor.
     #[must_use]
     pub fn rescue_objector<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
+        mutant!(RescueBesideQuorum => return None);
         let has_quorum =
             self.members.is_quorum(|voter| self.fellows(survey).any(|(_, it)| it.introduction.node == voter));
         let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.standing.has_leader);
@@ -86,9 +90,10 @@ impl Situation {
         if self.is_listed_alone() {
             return self.list.is_none().then_some(Verdict::Refuse(Obstacle::NeedsList));
         }
+        mutant!(EmptyServersKeepWaiting => return None);
         let is_empty = |at: &String| match survey.answers.get(at) {
             Some(answer) => !answer.may_have_data(),
-            None => false,
+            None => mutant!(SilentServerIsEmpty => true, else false),
         };
         // Founders have no entries either, until their first election.
         let is_present = |node| {
@@ -124,7 +129,7 @@ impl Situation {
         let (rival, at) = self.provenance.rival.as_ref()?;
         let may_exist = self.contacts().contains(at)
             && survey.answers.get(at).is_none_or(|it| it.may_have_data() && it.ensemble() == Some(*rival));
-        Some(if may_exist {
+        Some(if mutant!(RivalForgotten => false, else may_exist) {
             Verdict::Wait(Obstacle::Superseded(at.clone()))
         } else {
             Verdict::Store(Provenance { rival: None, ..self.provenance.clone() })
@@ -134,7 +139,7 @@ impl Situation {
     /// Removed or rescued data never votes again. It may be the last copy until a leader is seen.
     fn stay_retired(&self, survey: &Survey) -> Option<Verdict> {
         let Provenance { is_removed, is_rescued, .. } = self.provenance;
-        if !is_removed && !is_rescued {
+        if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued) {
             return None;
         }
         let is_led = |it: &Answer| it.standing.has_leader || it.standing.phase == Phase::Unknown;
@@ -150,11 +155,13 @@ impl Situation {
     /// A server that was started alone stops when it learns that it lacks writes. If it has taken none of its
     /// own, it returns to the old ensemble.
     fn undo_stale_shrink(&self, survey: &Survey, holdings: Option<&Holdings>) -> Option<Verdict> {
+        mutant!(StaleSurvivorServes => return None);
         let lineage = &self.provenance.lineage;
         let parent = lineage.ancestors.last().filter(|_| lineage.is_shrunk && self.is_sole_voter())?;
         let (at, objector) = survey.holders().find(|(_, it)| it.standing.rival == self.ensemble())?;
         let is_of_parent = |it: &Answer| it.ensemble() == Some(parent.ensemble);
-        let is_unchanged = |it: &Holdings| it.has_znodes_of(parent);
+        let is_unchanged =
+            |it: &Holdings| mutant!(SurvivorDropsWrites => true, else it.has_znodes_of(parent));
         let may_return = is_of_parent(objector)
             && survey.holders().filter(|(_, it)| is_of_parent(it)).count() >= parent.quorum
             && self.fellows(survey).next().is_none()
@@ -186,7 +193,7 @@ impl Situation {
         let is_wanted = if self.list.is_some() {
             // The list of a server whose ensemble has grown by `reconfig` is merely outdated.
             let may_have_grown = self.identity.is_single() && self.has_stored_list;
-            let is_outdated = self.provenance.had_lone_list.unwrap_or(may_have_grown);
+            let is_outdated = mutant!(OutdatedListShrinks => false, else self.provenance.had_lone_list.unwrap_or(may_have_grown));
             self.is_listed_alone() && !self.is_sole_voter() && !is_outdated && !self.is_pod
         } else {
             self.others().next().is_some() || self.has_stored_list
@@ -195,7 +202,7 @@ impl Situation {
             return None;
         }
         let mut running = self.fellows(survey).filter(|(_, it)| it.introduction.node != self.identity.node);
-        if let Some((at, _)) = running.next() {
+        if let Some((at, _)) = mutant!(ShrinksBesideMembers => None, else running.next()) {
             return self.list.is_none().then(|| Verdict::Refuse(Obstacle::MemberRuns(at.clone())));
         }
         // A start is an operator's decision. Later on, silence may be a partition.
@@ -232,6 +239,7 @@ impl Situation {
     /// Whether an operator has put the other ensemble in the place of this one, although its lineage does not
     /// name this one. A leftover disk that cannot serve is no such sign, nor is a server of another list.
     fn is_replaced_by(&self, Answer { introduction, standing }: &Answer) -> bool {
+        mutant!(OldServersOutvoteRestore => return false);
         let mut listed =
             introduction.servers.iter().filter(|(slot, _)| **slot != introduction.server).peekable();
         standing.lineage.begun_ms > self.provenance.lineage.begun_ms
@@ -249,3 +257,6 @@ impl Situation {
         survey.holders().filter(|(_, it)| it.ensemble() != self.ensemble())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! The cases that the simulator's recoveries do not reach.
+
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+
+use super::*;
+use crate::core::ensemble::{Config, Ensemble, Identity, InitialMember};
+use crate::core::state::State;
+use crate::core::txn::{Change, Txn};
+
+const THREE: &[u8] = &[1, 2, 3];
+
+fn address(slot: u8) -> String {
+    format!("h{slot}:1")
+}
+
+/// A loaded server whose log ends in `epoch` with a write at `zxid`. Its ensemble is named by its size.
+fn server(slot: u8, founders: &[u8], listed: &[u8], (epoch, zxid): (u64, i64)) -> (Situation, Holdings) {
+    let node = |slot: u8| NodeId::new(u64::from(slot) << 56);
+    let members = founders.iter().map(|&it| InitialMember { node: node(it), address: address(it) }).collect();
+    let ensemble = Ensemble { id: ClusterId::new(founders.len() as u64), members };
+    let applied = EntryId::new(Epoch::new(epoch, node(slot)), Version::new(1));
+    let mut state = State { applied, ..State::first(ensemble.configuration()) };
+    let change = Change::SetData { path: "/".into(), data: Some(vec![slot].into()), version: 1 };
+    state.tree.apply(&Txn { zxid, session: 0, time_ms: 0, change });
+    let identity = Identity { node: node(slot), ensemble: Some(ensemble), has_begun: true, has_log: true };
+    let list: Vec<_> = listed.iter().map(|&it| format!("server.{it}={}:2", address(it))).collect();
+    let list = Config { server: slot, servers: list.join(" ").parse().expect("a list") };
+    let (mut situation, holdings) =
+        (Situation::new(identity, Provenance::default(), Some(list)), Holdings::new(state, &[]));
+    situation.loaded(&holdings);
+    (situation, holdings)
+}
+
+fn seeing(other: &Situation) -> Survey {
+    let answer = Situation { phase: Phase::Running, ..other.clone() }.answer(&other.members);
+    Survey { answers: [(address(answer.introduction.server), answer)].into(), ..Survey::default() }
+}
+
+fn verdict((mut own, holdings): (Situation, Holdings), other: &Situation) -> Verdict {
+    loop {
+        match own.decide(&seeing(other), &holdings) {
+            Verdict::Store(provenance) => own.provenance = provenance,
+            verdict => return verdict,
+        }
+    }
+}
+
+fn successor_of((survivor, holdings): &(Situation, Holdings)) -> Situation {
+    Situation { provenance: survivor.successor(holdings, true, 1), ..server(1, &[1], THREE, (1, 1)).0 }
+}
+
+#[test]
+fn a_higher_zxid_of_an_earlier_epoch_does_not_include_a_later_write() {
+    let successor = successor_of(&server(1, THREE, THREE, (2, 9)));
+    assert_eq!(verdict(server(2, THREE, THREE, (1, 5)), &successor), Verdict::Rejoin);
+    assert_eq!(
+        verdict(server(2, THREE, THREE, (3, 5)), &successor),
+        Verdict::Wait(Obstacle::Superseded(address(1)))
+    );
+}
+
+#[test]
+fn a_server_keeps_its_data_if_its_list_lacks_the_successor() {
+    let successor = successor_of(&server(1, THREE, THREE, (2, 9)));
+    for listed in [&[2][..], &[2, 3]] {
+        assert_eq!(
+            verdict(server(2, THREE, listed, (1, 5)), &successor),
+            Verdict::Refuse(Obstacle::NeedsList)
+        );
+    }
+}
+
+#[test]
+fn a_rescue_that_has_left_no_mark_wins_but_a_standalone_server_does_not() {
+    let old = || server(2, THREE, THREE, (1, (1 << 32) + 1));
+    let (rescued, standalone) = (server(1, &[1], THREE, (1, (1 << 32) + 2)), server(1, &[1], THREE, (1, 2)));
+    assert_eq!(verdict(old(), &rescued.0), Verdict::Wait(Obstacle::Superseded(address(1))));
+    assert_eq!(verdict(rescued, &old().0), Verdict::Serve);
+    assert_eq!(verdict(old(), &standalone.0), Verdict::Serve);
+    assert_eq!(verdict(standalone, &old().0), Verdict::Refuse(Obstacle::Unrelated(address(2))));
+}
+
+#[test]
+fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
+    let running = Situation { phase: Phase::Running, ..server(1, THREE, &[1], (1, 1)).0 };
+    let closed =
+        |slots: &[u8]| Survey { closed: slots.iter().copied().map(address).collect(), ..Survey::default() };
+    assert!(!running.must_stop(&closed(&[2])));
+    assert!(running.must_stop(&closed(&[2, 3])));
+    assert!(!Situation { is_pod: true, ..running }.must_stop(&closed(&[2, 3])));
+}
