@@ -119,11 +119,11 @@ fn message(panic: &(dyn Any + Send)) -> String {
 /// Defines `run`, `run_many` and `Summary::add` in the module of a simulation, which has a `World` and a `Summary`.
 /// The summary has a `fingerprint`, the listed counters, and perhaps an array of counters.
 macro_rules! simulation {
-    ($($counter:ident),+ $(; $array:ident)?) => {
+    ($($counter:ident),+ $(; $($array:ident),+)?) => {
         impl Summary {
             fn add(&mut self, other: &Self) {
                 $(self.$counter += other.$counter;)+
-                $(self.$array.iter_mut().zip(other.$array).for_each(|(sum, count)| *sum += count);)?
+                $($(self.$array.iter_mut().zip(other.$array).for_each(|(sum, count)| *sum += count);)+)?
                 self.fingerprint ^= other.fingerprint;
             }
         }

@@ -86,7 +86,7 @@ fn run_seeds<S: PartialEq + Debug + Display>(
     total
 }
 
-/// Seeds of ensembles of keepers that every run of the tests tries, of about 40 simulated seconds each.
+/// Seeds of ensembles of keepers that every run of the tests tries, of about 55 simulated seconds each.
 const ENSEMBLES: u64 = 200;
 
 #[test]
@@ -100,12 +100,13 @@ fn ensembles_of_keepers_keep_what_they_promise_to_their_clients() {
             && total.disks_lost > 0
             && total.reconfigurations > ENSEMBLES
             && total.old_reads > 0
-            && !total.scenarios.contains(&0),
+            && !total.scenarios.contains(&0)
+            && !total.recoveries.contains(&0),
         "the runs have too little coverage: {total}"
     );
 }
 
-/// Seeds of clusters of brokers that every run of the tests tries, of as much simulated time.
+/// Seeds of clusters of brokers that every run of the tests tries, of about 40 simulated seconds each.
 const CLUSTERS: u64 = 200;
 
 #[test]

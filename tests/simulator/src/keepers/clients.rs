@@ -14,7 +14,7 @@ use super::world::{Event, World};
 use crate::cluster::Cluster;
 
 /// The flags of znodes in requests.
-const PERSISTENT: i32 = 0;
+pub(super) const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
 const SEQUENTIAL: i32 = 2;
 
@@ -155,7 +155,7 @@ pub(super) fn packet(write: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
     bytes.freeze()
 }
 
-fn create(xid: i32, path: &str, data: &str, flags: i32) -> Bytes {
+pub(super) fn create(xid: i32, path: &str, data: &str, flags: i32) -> Bytes {
     packet(|encoder| {
         encoder.int(xid).int(op::CREATE).string(path).buffer(Some(data.as_bytes()));
         encoder.int(1).int(31).string("world").string("anyone").int(flags);

@@ -59,7 +59,7 @@ impl World {
 
     /// Starts a server that forces a new ensemble from a rescued state.
     pub(super) fn new_rescued(&mut self, number: u8, mut state: State) {
-        let node = NodeId::new((u64::from(number) << NUMBER_SHIFT) | self.next_machine());
+        let node = self.next_node(number);
         self.add_standalone(node, Some(self.list_for_new()));
         let server = self.server(node);
         state.members = server.storage.saved[0].members.clone();
@@ -67,7 +67,7 @@ impl World {
         self.start(node);
     }
 
-    fn add_standalone(&mut self, node: NodeId, list: Option<Servers>) {
+    pub(super) fn add_standalone(&mut self, node: NodeId, list: Option<Servers>) {
         let id = ClusterId::new(self.machines.count);
         let members = vec![InitialMember { node, address: NO_ADDRESS.to_owned() }];
         let ensemble = Ensemble { id, members };
@@ -77,6 +77,10 @@ impl World {
         let identity = Identity { node, ensemble, has_begun: true, has_log: false };
         self.machines.at.insert(number(node), node);
         self.servers.insert(node, Server::new(number(node), identity, list));
+    }
+
+    pub(super) fn next_node(&mut self, number: u8) -> NodeId {
+        NodeId::new((u64::from(number) << NUMBER_SHIFT) | self.next_machine())
     }
 
     fn next_machine(&mut self) -> u64 {
@@ -91,7 +95,7 @@ impl World {
     }
 
     pub(super) fn add_machine(&mut self, number: u8, list: Servers) -> NodeId {
-        let node = NodeId::new((u64::from(number) << NUMBER_SHIFT) | self.next_machine());
+        let node = self.next_node(number);
         let identity = Identity { node, ensemble: None, has_begun: false, has_log: false };
         self.machines.at.insert(number, node);
         self.servers.insert(node, Server::new(number, identity, Some(list)));

@@ -5,7 +5,8 @@
 //! write, read, hold locks and move between servers. These guarantees are checked throughout: a request is
 //! executed exactly once if it was acknowledged, and never twice; each client's requests are executed in
 //! order; reads are monotonic; after a `sync`, a client sees everything that was acknowledged before; and no
-//! two clients ever believe that they hold the same lock. Each run ends with one of the `scenarios`.
+//! two clients ever believe that they hold the same lock. Each run ends with one of the `scenarios`, and
+//! one of the `recoveries`.
 
 mod clients;
 mod connections;
@@ -13,8 +14,10 @@ mod forwarding;
 mod history;
 mod members;
 mod operator;
+mod recoveries;
 mod scenarios;
 mod servers;
+mod succession;
 mod world;
 
 use std::fmt;
@@ -47,11 +50,13 @@ pub struct Summary {
     pub old_reads: u64,
     /// How often each of the final scenarios was played.
     pub scenarios: [u64; scenarios::SCENARIOS],
+    /// How often each of the recoveries was played.
+    pub recoveries: [u64; recoveries::RECOVERIES],
     /// The last random number of the run, which is equal if the runs were.
     pub fingerprint: u64,
 }
 
-simulation!(acknowledged, closed, leaders, crashes, locks, expired, snapshots, disks_lost, reconfigurations, old_reads; scenarios);
+simulation!(acknowledged, closed, leaders, crashes, locks, expired, snapshots, disks_lost, reconfigurations, old_reads; scenarios, recoveries);
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -59,7 +64,7 @@ impl fmt::Display for Summary {
             f,
             "{} requests acknowledged, {} connections closed by servers, {} leaders, {} kills, {} locks taken, \
              {} sessions expired, {} snapshots installed, {} disks lost, {} reconfigurations, \
-             {} reads without a leader, scenarios {:?}",
+             {} reads without a leader, scenarios {:?}, recoveries {:?}",
             self.acknowledged,
             self.closed,
             self.leaders,
@@ -70,7 +75,8 @@ impl fmt::Display for Summary {
             self.disks_lost,
             self.reconfigurations,
             self.old_reads,
-            self.scenarios
+            self.scenarios,
+            self.recoveries
         )
     }
 }

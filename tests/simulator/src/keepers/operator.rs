@@ -150,8 +150,11 @@ impl World {
     pub(super) fn reconfiguration(&mut self, xid: i32) -> Bytes {
         let target = &self.operator.target;
         let all = list(target).to_string();
-        let leaving: Vec<String> =
-            NUMBERS.filter(|number| !target.contains(number)).map(|number| number.to_string()).collect();
+        let leaving: Vec<String> = NUMBERS
+            .chain(self.machines.at.keys().copied().filter(|it| !NUMBERS.contains(it)))
+            .filter(|number| !target.contains(number))
+            .map(|number| number.to_string())
+            .collect();
         let as_whole = self.rng.bool();
         packet(|encoder| {
             encoder.int(xid).int(op::RECONFIG);
@@ -204,6 +207,10 @@ impl World {
 
     /// A server has learned that it was removed from the ensemble, and exits.
     pub(super) fn removed(&mut self, id: NodeId) {
+        if self.succession.is_some() {
+            self.server(id).provenance.is_removed = true;
+            return self.restart(id);
+        }
         self.abandon(id);
         let number = number(id);
         if self.operator.target.contains(&number) {

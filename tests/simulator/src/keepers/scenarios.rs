@@ -1,4 +1,4 @@
-//! The last part of a run: one scenario, with the ensemble and the data that the faults have left.
+//! After the faults of a run: one scenario, with the ensemble and the data that the faults have left.
 //!
 //! Random faults check safety. A scenario is one lasting condition or one procedure of an operator, and checks
 //! that the ensemble gets through it in bounded time.
@@ -15,14 +15,14 @@ use super::world::World;
 use crate::cluster::Cluster;
 use crate::network::Pair;
 
-const SECOND: u64 = 1_000_000;
+pub(super) const SECOND: u64 = 1_000_000;
 
 /// The interval between two checks of a condition.
 const STEP: u64 = SECOND / 20;
 
 /// The time limits for an election with fast disks, and for a membership change.
 const FAILOVER_WITHIN: u64 = 3 * SECOND / 2;
-const CHANGE_WITHIN: u64 = 30 * SECOND;
+pub(super) const CHANGE_WITHIN: u64 = 30 * SECOND;
 
 /// Longer than a new leader waits before it removes members.
 const REMOVAL_WITHIN: u64 = 12 * SECOND;
@@ -236,7 +236,7 @@ impl World {
         self.until(CHANGE_WITHIN, "the rescued ensemble does not get its servers", Self::is_complete);
     }
 
-    fn until(&mut self, limit: u64, failure: &str, holds: impl Fn(&Self) -> bool) {
+    pub(super) fn until(&mut self, limit: u64, failure: &str, holds: impl Fn(&Self) -> bool) {
         let end = self.now + limit;
         while !holds(self) {
             assert!(self.now < end, "{failure}");
@@ -250,7 +250,7 @@ impl World {
         assert!((self.leader(), self.summary.leaders) == before, "{failure}");
     }
 
-    fn keeper(&self, id: NodeId) -> Option<&Keeper> {
+    pub(super) fn keeper(&self, id: NodeId) -> Option<&Keeper> {
         self.servers[&id].process.as_ref().map(|process| &process.keeper)
     }
 
@@ -278,12 +278,12 @@ impl World {
         self.is_target_reached() && self.all_have_leader() && self.ids().iter().all(is_member)
     }
 
-    fn restart(&mut self, id: NodeId) {
+    pub(super) fn restart(&mut self, id: NodeId) {
         self.crash(id);
         self.start(id);
     }
 
-    fn send_clients_away(&mut self) {
+    pub(super) fn send_clients_away(&mut self) {
         self.clients_are_away = true;
         (0..self.clients.len()).for_each(|client| self.client_leaves(client));
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorumkv_driver::Driver;
 use quorumkv_keeper::core::acl::digest;
-use quorumkv_keeper::core::ensemble::{Bootstrap, Servers};
+use quorumkv_keeper::core::ensemble::{Bootstrap, Provenance, Servers};
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_keeper::core::{ConnectionId, Effects, Input, Keeper, Notice, Now, Settings};
@@ -19,6 +19,7 @@ use quorumkv_protocol::{EntryId, NodeId};
 use quorumkv_replica as replica;
 
 use super::operator::SUPER;
+use super::succession::Presence;
 use super::world::{Event, TICK, World};
 use crate::cluster::{Cluster, ClusterEvent, Storage};
 use crate::network::Network;
@@ -35,6 +36,10 @@ pub(super) struct Server {
     /// Its number in the operator's list.
     pub(super) number: u8,
     pub(super) identity: Identity,
+    pub(super) provenance: Provenance,
+    /// Whether it is started with `--rescue` and a directory that was rescued before.
+    pub(super) has_spent_rescue: bool,
+    pub(super) presence: Option<Presence>,
     /// The operator's server list. Without one, the server is standalone.
     pub(super) list: Option<Servers>,
     /// Its bootstrap state, until it belongs to an ensemble.
@@ -63,7 +68,18 @@ impl Server {
         let first =
             identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, |ensemble| ensemble.configuration());
         let storage = Storage::new(State::first(first));
-        Self { number, identity, list, bootstrap: None, storage, process: None, incarnation: 0 }
+        Self {
+            number,
+            identity,
+            provenance: Provenance::default(),
+            has_spent_rescue: false,
+            presence: None,
+            list,
+            bootstrap: None,
+            storage,
+            process: None,
+            incarnation: 0,
+        }
     }
 
     /// Joins the ensemble of this identity.
@@ -74,6 +90,37 @@ impl Server {
 }
 
 impl World {
+    /// Starts the replica and the keeper of a server that belongs to an ensemble.
+    pub(super) fn start_replica(&mut self, id: NodeId) {
+        let (now, read_only_mode) = (self.clock(id), self.read_only_mode);
+        let server = self.server(id);
+        let incarnation = server.incarnation;
+        let state = server.storage.saved[1].clone();
+        let recovered = server.storage.disk.recover(state.applied);
+        let driver = Driver::new(id, &recovered, state.members.clone());
+        let keeper = Settings {
+            server: server.list.as_ref().map_or(0, |_| server.number),
+            configuration: server.list.as_ref().map(|list| format!("{list}version=0").into()),
+            super_digest: Some(digest(SUPER)),
+            reconfig_enabled: true,
+            read_only_mode,
+            node: id,
+            ..Settings::with_tick(TICK_MS)
+        };
+        let keeper = Keeper::new(state, keeper, now);
+        server.process = Some(Process {
+            driver,
+            keeper,
+            requests: Requests::default(),
+            leader: None,
+            links: BTreeMap::new(),
+            held: BTreeMap::new(),
+        });
+        self.schedule(0, Event::Heartbeat(id, incarnation));
+        self.schedule(0, Event::Tick(id, incarnation));
+        self.connect_all(id);
+    }
+
     pub(super) fn handle_keeper_input(&mut self, id: NodeId, input: Input) {
         let now = self.clock(id);
         self.with_driver(id, |_, keeper, _| keeper.handle(now, input));
@@ -219,8 +266,9 @@ impl Cluster for World {
     }
 
     fn start(&mut self, id: NodeId) {
-        let now = self.clock(id);
-        let read_only_mode = self.read_only_mode;
+        if self.succession.is_some() {
+            return self.start_surveying(id);
+        }
         if self.history.members.is_some() && !self.servers[&id].identity.has_begun {
             // Its old list may name only servers that have since been removed.
             self.server(id).list = Some(self.list_for_new());
@@ -236,30 +284,7 @@ impl Cluster for World {
             server.bootstrap = Some(bootstrap.with_observers(list.observers()));
             return self.schedule(0, Event::Introduce(id, incarnation));
         }
-        let state = server.storage.saved[1].clone();
-        let recovered = server.storage.disk.recover(state.applied);
-        let driver = Driver::new(id, &recovered, state.members.clone());
-        let keeper = Settings {
-            server: server.list.as_ref().map_or(0, |_| server.number),
-            configuration: server.list.as_ref().map(|list| format!("{list}version=0").into()),
-            super_digest: Some(digest(SUPER)),
-            reconfig_enabled: true,
-            read_only_mode,
-            node: id,
-            ..Settings::with_tick(TICK_MS)
-        };
-        let keeper = Keeper::new(state, keeper, now);
-        server.process = Some(Process {
-            driver,
-            keeper,
-            requests: Requests::default(),
-            leader: None,
-            links: BTreeMap::new(),
-            held: BTreeMap::new(),
-        });
-        self.schedule(0, Event::Heartbeat(id, incarnation));
-        self.schedule(0, Event::Tick(id, incarnation));
-        self.connect_all(id);
+        self.start_replica(id);
     }
 
     fn execute(&mut self, id: NodeId, effects: Effects) -> bool {
@@ -272,7 +297,9 @@ impl Cluster for World {
             }
         }
         for (connection, bytes) in effects.sends {
-            self.answer_client(id, connection, bytes);
+            if self.succession.is_none() {
+                self.answer_client(id, connection, bytes);
+            }
         }
         for connection in effects.closes {
             self.summary.closed += 1;
@@ -307,6 +334,7 @@ impl Cluster for World {
 
     fn kill(&mut self, id: NodeId) -> bool {
         let server = self.server(id);
+        server.presence = None;
         let ran = server.process.take().is_some() || server.bootstrap.take().is_some();
         if ran {
             self.summary.crashes += 1;

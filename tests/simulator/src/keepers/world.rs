@@ -19,6 +19,7 @@ use super::history::History;
 use super::members::{Machines, list, number};
 use super::operator::Operator;
 use super::servers::Server;
+use super::succession::Succession;
 use crate::cluster::{Cluster, ClusterEvent};
 use crate::model::render;
 use crate::network::Network;
@@ -52,6 +53,8 @@ pub(super) enum Event {
     SwitchOff(NodeId),
     /// A server without an ensemble exchanges introductions.
     Introduce(NodeId, u64),
+    /// A server compares its data with that of the others.
+    Survey(NodeId, u64),
     /// The leader discovers a server at a target address.
     Found(NodeId, u64, NodeId),
     /// A message arrives over a forwarding link.
@@ -91,6 +94,8 @@ pub(super) struct World {
     pub(super) connection_names: u64,
     pub(super) clients: Vec<Client>,
     pub(super) history: History,
+    /// Present from the start of the recovery.
+    pub(super) succession: Option<Succession>,
     /// Whether clients have stopped sending requests.
     pub(super) clients_are_idle: bool,
     /// Whether they do not even connect.
@@ -134,6 +139,7 @@ impl World {
             connection_names: 0,
             clients,
             history: History::default(),
+            succession: None,
             clients_are_idle: false,
             clients_are_away: false,
             links_fail_silently: false,
@@ -189,6 +195,7 @@ impl World {
         self.run_until(settled + RECOVERY / 2 + AGREE_WITHIN);
         self.expect_one_tree();
         self.play_scenario();
+        self.play_recovery();
         self.summary.fingerprint = self.rng.u64(..);
         self.summary
     }
@@ -204,6 +211,7 @@ impl World {
     fn handle_event(&mut self, event: Event) {
         match event {
             Event::Heartbeat(id, incarnation) if self.lives(id, incarnation) => {
+                self.expect_current(id);
                 self.heartbeat(id);
                 self.schedule(HEARTBEAT, Event::Heartbeat(id, incarnation));
             }
@@ -215,6 +223,7 @@ impl World {
                 self.crash(id);
                 self.later(10_000, ClusterEvent::Start(id));
             }
+            Event::Survey(id, incarnation) => self.on_survey(id, incarnation),
             Event::SwitchOff(id) => self.switch_off(id),
             Event::Introduce(id, incarnation) => {
                 let server = &self.servers[&id];
@@ -308,6 +317,10 @@ impl World {
         id: NodeId,
         entries: &[Arc<quorumkv_protocol::entry::Entry<LoggedTxn>>],
     ) {
+        if let Some((ensemble, succession)) = self.ensemble_of(id).zip(self.succession.as_mut()) {
+            let history = succession.histories.entry(ensemble).or_default();
+            return entries.iter().for_each(|entry| history.committed(id, entry));
+        }
         let before = self.history.members.clone();
         for entry in entries {
             self.history.committed(id, entry);
