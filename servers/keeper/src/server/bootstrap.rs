@@ -29,6 +29,11 @@ pub(super) async fn run(
     let mut bootstrap = Bootstrap::new(own.server, list.addresses(), situation.identity.clone())
         .with_observers(list.observers());
     let mut reported: Option<Instant> = None;
+    if situation.provenance.has_given_way {
+        tracing::info!(
+            "this server has given up its data, and only joins one that has data. If none is left, use --rescue with a folder of .superseded, repeat the import or the restore, or empty --data-dir"
+        );
+    }
     loop {
         let (survey, silent) = peers::survey(dialer, situation.contacts(), HELLO_TIMEOUT).await;
         check_ids(&survey, list)?;
@@ -46,7 +51,8 @@ pub(super) async fn run(
             }
         };
         if let Some(ensemble) = step.ensemble.as_ref().filter(|_| has_begun) {
-            let provenance = Provenance { lineage: survey.lineage_of(ensemble.id), ..Provenance::default() };
+            let provenance =
+                Provenance { lineage: survey.lineage_of(ensemble.id), ..situation.provenance.clone() };
             succession::store(config, local, provenance).await?;
         }
         let identity = step.clone();

@@ -72,7 +72,8 @@ async fn find(
     server: u8,
     address: &str,
 ) -> Option<JoiningServer> {
-    let found = peers::probe(dialer, address).await.ok()?.introduction;
+    // A candidate is about to give way by itself.
+    let found = peers::probe(dialer, address).await.ok().filter(|it| !it.standing.is_candidate)?.introduction;
     let is_foreign = found.has_begun && found.ensemble.is_some_and(|(id, _)| id != ensemble);
     if is_foreign || found.node == me {
         return Some(JoiningServer { server, node: None, list: found.servers });

@@ -105,7 +105,7 @@ async fn open_directory(config: &Config, dialer: &Dialer) -> Result<(Directory, 
     }
     let mut situation = Situation::new(directory.identity().clone(), provenance, config.ensemble.clone());
     (situation.is_pod, situation.has_spent_rescue) = (config.pod.is_some(), has_spent_rescue);
-    if !situation.identity.has_begun && is_standalone && directory.has_superseded_data() {
+    if !situation.identity.has_begun && situation.is_listed_alone() && situation.provenance.has_given_way {
         return Err(StartError::Ensemble(ensemble::Obstacle::NeedsList.to_string()));
     }
     Ok((directory, LocalServer::new(situation)))

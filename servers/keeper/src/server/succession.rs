@@ -59,7 +59,8 @@ pub(super) async fn settle(
     let (holdings, mut reported) = (Arc::new(holdings), None);
     loop {
         let situation = local.situation();
-        let patience = if situation.is_listed_alone() { HELLO_TIMEOUT } else { START_PATIENCE };
+        let may_shrink = situation.is_listed_alone() && !situation.is_sole_voter();
+        let patience = if may_shrink { HELLO_TIMEOUT } else { START_PATIENCE };
         let (survey, _) = survey(dialer, situation.contacts(), patience).await;
         let held = Arc::clone(&holdings);
         match blocking(move || situation.decide(&survey, &held)).await? {
@@ -134,7 +135,7 @@ fn rejoin(config: &Config, situation: &Situation) -> Result<(), OpenError> {
     );
     let old =
         if situation.is_empty() || situation.provenance.is_candidate { Old::Discard } else { Old::Keep };
-    Directory::reset(&config.data_dir, &config.storage, config.slot(), old)
+    Directory::reset(&config.data_dir, &config.storage, config.slot(), &situation.rejoining(), old)
 }
 
 fn report(obstacle: Obstacle, last: &mut Option<(Obstacle, Instant)>) {

@@ -88,10 +88,16 @@ impl Directory {
     }
 
     /// Makes this directory that of a new server.
-    pub(crate) fn reset(dir: &Path, options: &Options, server: u8, old: Old) -> Result<(), OpenError> {
+    pub(crate) fn reset(
+        dir: &Path,
+        options: &Options,
+        server: u8,
+        provenance: &Provenance,
+        old: Old,
+    ) -> Result<(), OpenError> {
         let directory = DataDirectory::open(dir, &options.faults)?;
         let (identity, state) = (Identity::new(server, false), State::first(Configuration::UNKNOWN));
-        directory.stage(options, (&identity, &Provenance::default(), &state), old)?;
+        directory.stage(options, (&identity, provenance, &state), old)?;
         Ok(directory.commit(&options.faults)?)
     }
 }

@@ -335,10 +335,9 @@ impl Storage {
         self.incoming.clone()
     }
 
-    /// Records that this server's removal is committed. Blocks.
-    pub(crate) fn mark_removed(&self) -> Result<(), DirectoryError> {
-        let path = self.directory.path();
-        Provenance { is_removed: true, ..Provenance::read(path)? }.write(path, &self.options.faults)
+    /// Persists the provenance of the data. Blocks.
+    pub(crate) fn persist_provenance(&self, provenance: &Provenance) -> Result<(), DirectoryError> {
+        provenance.write(self.directory.path(), &self.options.faults)
     }
 
     /// Reports a fatal error, after which the server exits.

@@ -12,7 +12,7 @@ use super::directory::{DataDirectory, DirectoryError, LOG, SNAPSHOTS, io_error, 
 use super::disk::Faults;
 use super::identity::IDENTITY;
 use super::provenance::{PROVENANCE, RESCUED};
-use super::{Directory, Identity, OpenError, Options};
+use super::{Identity, OpenError, Options};
 use crate::core::ensemble::Provenance;
 use crate::core::state::State;
 
@@ -30,13 +30,6 @@ pub(crate) enum Old {
     Keep,
     /// It is deleted, because it is empty, or a copy of imported or restored files.
     Discard,
-}
-
-impl Directory {
-    /// Whether earlier content was set aside here.
-    pub(crate) fn has_superseded_data(&self) -> bool {
-        self.directory.path().join(SUPERSEDED).exists()
-    }
 }
 
 impl DataDirectory {

@@ -78,8 +78,8 @@ impl World {
 
     /// Removed servers wait to be added. The list of one with which that is done shrinks nothing later.
     fn resize_by_reconfig(&mut self, trio @ [a, b, c]: Trio) {
-        self.reconfigure(&[a]);
         self.launch(&[a], &[a]);
+        self.reconfigure(&[a]);
         self.pause();
         self.reconfigure(&trio);
         self.stop(&[a]);
@@ -104,12 +104,16 @@ impl World {
         self.resize(&trio);
     }
 
-    /// A server that has missed a write is started alone by mistake, and then with the others.
+    /// A server that has missed a write is started alone by mistake. It stops when the others return, even if
+    /// they go down again, and rejoins them when it gets their list.
     fn stale_server_runs_alone(&mut self, trio: Trio) {
         self.uninformed(|world| {
             world.start_stale_server(trio);
-            world.launch(&trio, &trio);
+            world.launch(&trio[1..], &trio);
         });
+        self.stop(&trio[1..]);
+        self.pause();
+        self.launch(&trio, &trio);
         self.expect_ensemble(&trio);
     }
 

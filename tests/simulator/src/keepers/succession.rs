@@ -63,6 +63,8 @@ impl World {
             self.carry_out(id, situation.decide(&survey, &presence.holdings));
         } else if situation.must_stop(&survey) {
             self.restart(id);
+        } else if let Some(provenance) = situation.remember_list() {
+            self.server(id).provenance = provenance;
         }
     }
 
@@ -113,8 +115,11 @@ impl World {
             }
             Verdict::Rejoin => {
                 let list = self.servers[&id].list.clone().expect("only a server with a list rejoins");
+                let provenance = self.situation(id).expect("it has decided").rejoining();
                 self.abandon(id);
-                self.new_machine(number(id), list);
+                let new = self.add_machine(number(id), list);
+                self.server(new).provenance = provenance;
+                self.start(new);
             }
             Verdict::Wait(_) => {}
             Verdict::Refuse(_) => self.crash(id),
@@ -131,6 +136,7 @@ impl World {
             Step::Begin(identity) => {
                 let lineage = identity.ensemble.as_ref().map(|ensemble| survey.lineage_of(ensemble.id));
                 server.begin(identity);
+                server.provenance.clone_from(&situation.provenance);
                 server.provenance.lineage = lineage.unwrap_or_default();
             }
             Step::Wait(_) | Step::ListMismatch(_) | Step::NotMember(_) => return,

@@ -179,7 +179,9 @@ async fn a_stale_majority_gives_way_to_a_rescued_server_without_a_list() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_server_that_ran_alone_without_writes_returns_to_its_ensemble() -> Result<()> {
     let mut trial = Trial::with_stale_survivor().await?;
-    trial.kill([0])?;
+    trial.start(1..3, 3)?;
+    trial.expect_idle(0, REFUSAL).await?;
+    trial.kill(0..3)?;
     trial.start(0..3, 3)?;
     trial.expect_ensemble(3).await
 }

@@ -55,6 +55,12 @@ pub struct Provenance {
     pub is_rescued: bool,
     /// The peer address at which the servers of the last ancestor look for this one.
     pub former_address: Option<String>,
+    /// The peer addresses of the members that this server has left behind in a shrink.
+    pub(crate) former_members: Vec<String>,
+    /// The address of a server with writes that this one has missed before its shrink.
+    pub(crate) objector: Option<String>,
+    /// Whether this directory has given up its data for that of another server.
+    pub(crate) has_given_way: bool,
     /// Whether the data is an imported or restored tree that has yet to be compared with those of the others.
     pub(crate) is_candidate: bool,
     /// A newer ensemble that may lack writes of this server, and the address at which it has answered.
@@ -67,8 +73,9 @@ pub struct Provenance {
 #[derive(Debug)]
 pub struct Holdings {
     state: State,
-    /// No client's write comes after this entry.
-    last_write: EntryId,
+    snapshot: EntryId,
+    /// The last write of a client after the snapshot.
+    last_write: Option<EntryId>,
     /// Computed on demand, because that visits every znode.
     digest: OnceLock<u64>,
 }
@@ -96,7 +103,8 @@ impl Holdings {
     /// The holdings of a server with this snapshot, and these entries after it.
     #[must_use]
     pub fn new(snapshot: State, entries: &[Arc<Entry<LoggedTxn>>]) -> Self {
-        let mut holdings = Self { last_write: snapshot.applied, state: snapshot, digest: OnceLock::new() };
+        let mut holdings =
+            Self { snapshot: snapshot.applied, last_write: None, state: snapshot, digest: OnceLock::new() };
         entries.iter().for_each(|entry| holdings.append(entry));
         holdings
     }
@@ -117,7 +125,7 @@ impl Holdings {
                     Change::CreateSession { .. } | Change::ResumeSession { .. } | Change::CloseSession { .. }
                 );
                 if origin.is_some() && !concerns_session {
-                    self.last_write = entry.id;
+                    self.last_write = Some(entry.id);
                 }
             }
             Body::Configure(change) => self.state.members = change.configuration.clone(),
@@ -142,8 +150,9 @@ impl Holdings {
         let is_behind = self.state.applied <= left.last;
         mutant!(ElectionCountsAsWrite => return is_behind);
         // Otherwise the rest must be only elections and sessions, as when servers are stopped one by one.
-        let has_last_write = self.last_write.epoch == left.last.epoch && self.last_write <= left.last;
-        is_behind || has_last_write || self.has_znodes_of(left)
+        let bound = self.last_write.unwrap_or(self.snapshot);
+        let has_last_write = bound.epoch == left.last.epoch && bound <= left.last;
+        is_behind || has_last_write || (self.last_write <= Some(left.last) && self.has_znodes_of(left))
     }
 
     /// Whether no client has changed the znodes since a server left that ensemble.

@@ -91,7 +91,8 @@ impl Situation {
         Answer { introduction: introduce(slot, &servers, &self.identity, applied), standing }
     }
 
-    /// The addresses to probe: those of the other listed servers, and of members that the list omits.
+    /// The addresses to probe: those of the other listed servers, of members that the list omits, and of those
+    /// that a shrink has left behind.
     #[must_use]
     pub fn contacts(&self) -> BTreeSet<String> {
         let roster = self.list.as_ref().map(|list| Roster::new(&list.servers, false));
@@ -99,14 +100,15 @@ impl Situation {
         let listed = self.list.iter().flat_map(|list| {
             list.servers.addresses().into_iter().filter(|(slot, _)| *slot != list.server).map(|(_, at)| at)
         });
-        unlisted.filter_map(address).chain(listed).collect()
+        unlisted.filter_map(address).chain(listed).chain(self.left_behind().cloned()).collect()
     }
 
     /// Whether a server that has not begun may act on this answer in its [bootstrap](super::Bootstrap).
     pub(super) fn may_bootstrap_with(&self, answer: &Answer, survey: &Survey) -> bool {
         if !answer.introduction.has_begun {
-            // An operator who asks for a rescue does not want an empty ensemble.
-            return mutant!(SpentRescueFounds => true, else !self.has_spent_rescue);
+            // An empty ensemble must not take the place of data that can still be recovered.
+            return mutant!(SpentRescueFounds => true, else !self.has_spent_rescue)
+                && !self.provenance.has_given_way;
         }
         let mut founders = answer.introduction.ensemble.iter().flat_map(|(_, members)| members);
         // Otherwise empty servers could pass the id of a lost ensemble on to each other forever.
@@ -124,6 +126,16 @@ impl Situation {
         Provenance {
             lineage: Lineage { is_shrunk, ..extended.unwrap_or_default() },
             former_address: mutant!(SurvivorHides => None, else logged.or_else(|| former_address.clone())),
+            former_members: self.others().filter(|_| is_shrunk).filter_map(address).collect(),
+            ..Provenance::default()
+        }
+    }
+
+    /// The provenance with which the server [rejoins](super::Verdict::Rejoin).
+    #[must_use]
+    pub fn rejoining(&self) -> Provenance {
+        Provenance {
+            has_given_way: self.provenance.has_given_way || !self.is_empty(),
             ..Provenance::default()
         }
     }
@@ -133,10 +145,10 @@ impl Situation {
         self.list.is_some() && self.phase != Phase::Checking
     }
 
-    /// Whether the server has a leader, and every listed server is a member.
+    /// Whether the server has a leader, every listed server is a member, and none was left behind.
     pub(crate) fn is_complete(&self) -> bool {
         let are_members = |list: &Config| Roster::new(&list.servers, false).missing(&self.members).is_empty();
-        self.has_leader && self.list.as_ref().is_none_or(are_members)
+        self.has_leader && self.list.as_ref().is_none_or(are_members) && self.left_behind().next().is_none()
     }
 
     /// Whether the server would form an ensemble by itself if its directory were empty.
@@ -153,12 +165,16 @@ impl Situation {
         self.identity.ensemble.as_ref().map(|ensemble| ensemble.id)
     }
 
-    pub(super) fn is_sole_voter(&self) -> bool {
+    pub(crate) fn is_sole_voter(&self) -> bool {
         matches!(&self.members.voters[..], [voter] if voter.node == self.identity.node)
     }
 
     pub(super) fn is_listed(&self, address: &str) -> bool {
         self.list.iter().flat_map(|list| list.servers.0.values()).any(|it| it.peer_address() == address)
+    }
+
+    fn left_behind(&self) -> impl Iterator<Item = &String> {
+        self.provenance.former_members.iter().filter(|_| self.is_sole_voter())
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = &Member> {

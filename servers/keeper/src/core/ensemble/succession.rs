@@ -16,7 +16,9 @@ impl Situation {
     #[must_use]
     pub fn decide(&self, survey: &Survey, holdings: &Holdings) -> Verdict {
         mutant!(ServesBeforeAsking => if !self.is_listed_alone() && !self.is_empty() { return Verdict::Serve });
-        self.objection(survey, Some(holdings)).or_else(|| self.remember_list()).unwrap_or(Verdict::Serve)
+        self.objection(survey, Some(holdings))
+            .or_else(|| self.remember_list().map(Verdict::Store))
+            .unwrap_or(Verdict::Serve)
     }
 
     /// Whether a running server has to stop, and to [decide](Self::decide) again with its log at rest.
@@ -34,6 +36,20 @@ impl Situation {
             self.members.is_quorum(|voter| self.fellows(survey).any(|(_, it)| it.introduction.node == voter));
         let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.standing.has_leader);
         serving.next().or_else(|| survey.holders().find(|(_, it)| self.is_ancestor_of(it))).map(|(at, _)| at)
+    }
+
+    /// The provenance to store, if any, so that a later start can tell a list that was shortened from one that
+    /// was never extended. A running server has to check this too.
+    #[must_use]
+    pub fn remember_list(&self) -> Option<Provenance> {
+        let (known, is_lone) = (self.provenance.had_lone_list, self.list.as_ref()?.has_no_other_voter());
+        let matters = if is_lone {
+            self.is_sole_voter()
+        } else {
+            known.is_some() || self.identity.is_single() || self.has_stored_list
+        };
+        (matters && known != Some(is_lone))
+            .then(|| Provenance { had_lone_list: Some(is_lone), ..self.provenance.clone() })
     }
 
     /// The first rule that keeps the server from serving. Holdings affect the verdict, but not whether there
@@ -158,15 +174,26 @@ impl Situation {
         mutant!(StaleSurvivorServes => return None);
         let lineage = &self.provenance.lineage;
         let parent = lineage.ancestors.last().filter(|_| lineage.is_shrunk && self.is_sole_voter())?;
-        let (at, objector) = survey.holders().find(|(_, it)| it.standing.rival == self.ensemble())?;
+        let store = |objector| Verdict::Store(Provenance { objector, ..self.provenance.clone() });
+        let Some((at, objector)) = survey.holders().find(|(_, it)| it.standing.rival == self.ensemble())
+        else {
+            // The writes are still missing while their holder is down.
+            let at = self.provenance.objector.as_ref()?;
+            let is_down = self.contacts().contains(at) && !survey.answers.contains_key(at);
+            return Some(if is_down { Verdict::Wait(Obstacle::Stale(at.clone())) } else { store(None) });
+        };
+        if self.provenance.objector.as_ref() != Some(at) {
+            return Some(store(Some(at.clone())));
+        }
         let is_of_parent = |it: &Answer| it.ensemble() == Some(parent.ensemble);
         let is_unchanged =
             |it: &Holdings| mutant!(SurvivorDropsWrites => true, else it.has_znodes_of(parent));
         let may_return = is_of_parent(objector)
+            && self.rejoin_through(at) == Verdict::Rejoin
             && survey.holders().filter(|(_, it)| is_of_parent(it)).count() >= parent.quorum
             && self.fellows(survey).next().is_none()
             && holdings.is_some_and(is_unchanged);
-        Some(if may_return { self.rejoin_through(at) } else { Verdict::Wait(Obstacle::Stale(at.clone())) })
+        Some(if may_return { Verdict::Rejoin } else { Verdict::Wait(Obstacle::Stale(at.clone())) })
     }
 
     /// A sole voter needs nobody's vote, so only this rule keeps it from serving beside another ensemble.
@@ -184,6 +211,7 @@ impl Situation {
             |it: &Answer| it.introduction.node == self.identity.node && it.introduction.server != list.server;
         let (at, _) = survey
             .holders()
+            .filter(|(at, _)| self.is_listed(at))
             .find(|(_, it)| is_copy(it) || (it.ensemble() != self.ensemble() && !gives_way(it)))?;
         Some(Verdict::Refuse(Obstacle::Unrelated(at.clone())))
     }
@@ -192,8 +220,7 @@ impl Situation {
     fn shrink(&self, survey: &Survey) -> Option<Verdict> {
         let is_wanted = if self.list.is_some() {
             // The list of a server whose ensemble has grown by `reconfig` is merely outdated.
-            let may_have_grown = self.identity.is_single() && self.has_stored_list;
-            let is_outdated = mutant!(OutdatedListShrinks => false, else self.provenance.had_lone_list.unwrap_or(may_have_grown));
+            let is_outdated = mutant!(OutdatedListShrinks => false, else self.provenance.had_lone_list.unwrap_or(self.has_stored_list));
             self.is_listed_alone() && !self.is_sole_voter() && !is_outdated && !self.is_pod
         } else {
             self.others().next().is_some() || self.has_stored_list
@@ -201,7 +228,11 @@ impl Situation {
         if !is_wanted {
             return None;
         }
-        let mut running = self.fellows(survey).filter(|(_, it)| it.introduction.node != self.identity.node);
+        let may_serve = |Answer { introduction, standing }: &Answer| {
+            introduction.node != self.identity.node
+                && (standing.has_leader || !self.members.is_learner(introduction.node))
+        };
+        let mut running = self.fellows(survey).filter(|(_, it)| may_serve(it));
         if let Some((at, _)) = mutant!(ShrinksBesideMembers => None, else running.next()) {
             return self.list.is_none().then(|| Verdict::Refuse(Obstacle::MemberRuns(at.clone())));
         }
@@ -212,15 +243,6 @@ impl Situation {
         }
         let is_member = self.members.member(self.identity.node).is_some();
         Some(if is_member { Verdict::Shrink } else { Verdict::Refuse(Obstacle::NeedsList) })
-    }
-
-    /// Stores what [`Self::shrink`] needs to tell a list that was shortened from one that was never extended.
-    fn remember_list(&self) -> Option<Verdict> {
-        let (known, is_lone) = (self.provenance.had_lone_list, self.list.as_ref()?.has_no_other_voter());
-        let matters =
-            if is_lone { self.is_sole_voter() } else { known.is_some() || self.identity.is_single() };
-        (matters && known != Some(is_lone))
-            .then(|| Verdict::Store(Provenance { had_lone_list: Some(is_lone), ..self.provenance.clone() }))
     }
 
     /// An emptied server looks only at its list. If that lacks this address, it could found an empty ensemble.

@@ -30,7 +30,7 @@ pub struct Standing {
     pub(super) is_empty: bool,
     pub(super) has_leader: bool,
     pub(super) is_sole_voter: bool,
-    pub(super) is_candidate: bool,
+    pub(crate) is_candidate: bool,
     /// Whether it was removed or rescued, and so never votes again.
     pub(super) is_retired: bool,
     /// The ensemble that it refuses to give way to.

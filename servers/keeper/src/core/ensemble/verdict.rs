@@ -35,7 +35,7 @@ pub enum Obstacle {
     Superseded(String),
     /// This server went on alone without the writes of another.
     #[error(
-        "refusing to serve: this server was started alone, but the server at {0} holds writes that it lacks, and that may have been acknowledged. Keep the data of one, and start the other with an empty --data-dir"
+        "refusing to serve: this server was started alone, but the server at {0} holds writes that it lacks, and that may have been acknowledged. Start this server with the whole list. If the refusal persists, keep the data of one, and start the other with an empty --data-dir. If that server is lost, use --rescue"
     )]
     Stale(String),
     /// Nothing shows which of two data sets is the current one.
@@ -45,7 +45,7 @@ pub enum Obstacle {
     Unrelated(String),
     /// Another member runs.
     #[error(
-        "this data directory belongs to an ensemble whose server at {0} runs: --id and --servers are required. To continue with this server alone, stop all others first"
+        "this data directory belongs to an ensemble whose server at {0} runs: --id and --servers are required, or standaloneEnabled=false in a zoo.cfg that lists one server. To continue with this server alone, stop all others first"
     )]
     MemberRuns(String),
     /// The server has to join an ensemble, and its list names nobody to ask.

@@ -7,12 +7,12 @@ use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Member;
 
 use super::Owner;
-use crate::core::ensemble::{Roster, is_wildcard};
+use crate::core::ensemble::{Provenance, Roster, is_wildcard};
 use crate::core::{Input, LeaderReply};
 use crate::server::discovery::JoiningServer;
 use crate::server::forwarding::ForwardingLink;
 use crate::server::pods;
-use crate::storage::Identity;
+use crate::storage::{DirectoryError, Identity};
 
 impl Owner {
     /// As the leader, advances the membership towards its target.
@@ -83,13 +83,27 @@ impl Owner {
         let is_led = keeper.has_leader() && replica.status().reachable >= replica.configuration().quorum();
         self.local.update(|situation| situation.runs(keeper.state(), log, is_led));
         self.local.set_reaches_all(self.reaches_all());
+        if let Some(provenance) = self.local.situation().remember_list()
+            && let Err(error) = self.store(provenance)
+        {
+            tracing::warn!("the next start may misjudge a list of one server: {error}");
+        }
+    }
+
+    /// Blocks, but only after a change of the members. A failed write is not repeated.
+    fn store(&self, provenance: Provenance) -> Result<(), DirectoryError> {
+        let written = self.storage.persist_provenance(&provenance);
+        self.local.update(|situation| situation.provenance = provenance);
+        written
     }
 
     /// Exits after this server's removal. If that took place before its start, it waits to be added instead.
     pub(super) fn on_removed(&self) {
         if let Some(pod) = &self.pod {
             pod.mark_removed();
-        } else if let Err(error) = self.storage.mark_removed() {
+        } else if let Err(error) =
+            self.store(Provenance { is_removed: true, ..self.local.situation().provenance })
+        {
             tracing::warn!("the next start will not know that this server was removed: {error}");
         } else if !self.has_had_leader {
             return self.local.restart.cancel();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::small;
+use crate::core::ensemble::Provenance;
 use crate::core::tree::Tree;
 use crate::core::txn::{Change, Txn};
 use crate::storage::{Directory, Faults, Old, OpenError, Options, Seed, Storage};
@@ -50,10 +51,10 @@ fn at_each_operation(trial: impl Fn(&Path, &Options) -> bool) {
 fn an_interrupted_reset_leaves_the_data_in_place_or_aside() {
     at_each_operation(|dir, options| {
         fill(dir);
-        let is_done = Directory::reset(dir, options, 1, Old::Keep).is_ok();
+        let is_done = Directory::reset(dir, options, 1, &Provenance::default(), Old::Keep).is_ok();
         if is_filled(dir) {
             assert!(!is_done);
-            Directory::reset(dir, &small(), 1, Old::Keep).expect("reset");
+            Directory::reset(dir, &small(), 1, &Provenance::default(), Old::Keep).expect("reset");
         }
         assert!(!is_filled(dir) && is_filled(&dir.join(".superseded/1")));
         is_done

@@ -1,11 +1,12 @@
 //! The cases that the simulator's recoveries do not reach.
 
+use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 
 use super::*;
 use crate::core::ensemble::{Config, Ensemble, Identity, InitialMember};
 use crate::core::state::State;
-use crate::core::txn::{Change, Txn};
+use crate::core::txn::{Change, LoggedTxn, Origin, Txn};
 
 const THREE: &[u8] = &[1, 2, 3];
 
@@ -88,4 +89,30 @@ fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
     assert!(!running.must_stop(&closed(&[2])));
     assert!(running.must_stop(&closed(&[2, 3])));
     assert!(!Situation { is_pod: true, ..running }.must_stop(&closed(&[2, 3])));
+}
+
+#[test]
+fn a_logged_write_counts_although_the_persistent_znodes_are_equal() {
+    let (own, mut holdings) = server(2, THREE, THREE, (1, 5));
+    let successor = successor_of(&server(2, THREE, THREE, (1, 5)));
+    let txn = Txn { zxid: 6, session: 1, time_ms: 0, change: Change::Delete { path: "/lock".into() } };
+    let id = EntryId::new(holdings.state().applied.epoch, Version::new(2));
+    let body = Body::Write(LoggedTxn { txn, origin: Some(Origin { link: 0, ticket: 1 }) }).into();
+    holdings.append(&Entry { id, body });
+    assert_eq!(verdict((own, holdings), &successor), Verdict::Wait(Obstacle::Superseded(address(1))));
+}
+
+#[test]
+fn a_server_that_has_given_up_its_data_founds_no_empty_ensemble() {
+    let fresh = |provenance| {
+        Situation::new(
+            Identity { node: NodeId::new(1), ensemble: None, has_begun: false, has_log: false },
+            provenance,
+            None,
+        )
+    };
+    let survey = seeing(&fresh(Provenance::default()));
+    let may_found = |provenance| fresh(provenance).may_bootstrap_with(&survey.answers[&address(0)], &survey);
+    assert!(may_found(Provenance::default()));
+    assert!(!may_found(server(2, THREE, THREE, (1, 5)).0.rejoining()));
 }
