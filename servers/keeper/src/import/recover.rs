@@ -147,7 +147,7 @@ impl<'a> Replay<'a> {
                 Record::Padding => {}
                 Record::Torn => tracing::info!(%path, "ignored a torn write at the end of the log"),
                 Record::Cut => {
-                    tracing::warn!(%path, "the log has no padding: if it is a copy, check its size")
+                    tracing::warn!(%path, "the log has no padding: if it is a copy, check its size");
                 }
             }
             return Ok(());
