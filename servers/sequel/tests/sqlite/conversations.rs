@@ -101,6 +101,24 @@ fn preparing_a_statement_fixes_no_snapshot() -> Result<()> {
 }
 
 #[test]
+fn a_prepared_write_does_not_return_a_number_as_text() -> Result<()> {
+    let (servers, log) = start()?;
+    let client = log.client(&servers, 0)?;
+    let insert = |column: &str| {
+        let row = log
+            .runtime
+            .block_on(client.query_one(&format!("INSERT INTO t VALUES (1) RETURNING {column}"), &[]));
+        row.map(|row| row.get::<_, i64>(0)).map_err(|error| code(&error))
+    };
+    for before in ["CREATE TABLE t (a)", "BEGIN"] {
+        log.runtime.block_on(client.batch_execute(before))?;
+        assert_eq!(insert("CAST(a AS integer)"), Ok(1));
+        assert_eq!(insert("a"), Err("42804".to_owned()));
+    }
+    Ok(())
+}
+
+#[test]
 fn pragmas_are_refused_while_a_server_would_ignore_them() -> Result<()> {
     let (servers, log) = start()?;
     log.runtime.block_on(log.session.create("/sequel/servers/old", br#"{"knows_turns": true}"#))?;

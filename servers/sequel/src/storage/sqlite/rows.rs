@@ -19,7 +19,7 @@ pub(super) const MAX_RESULT_BYTES: usize = 64 << 20;
 pub(super) struct Columns {
     names: Vec<String>,
     kinds: Vec<PgType>,
-    /// Whether the client learns these types. Otherwise it parses text as the type that it was told earlier.
+    /// Whether the client learns these types. Otherwise it parses the text format as the type that it was told earlier.
     is_described: bool,
 }
 
@@ -137,8 +137,9 @@ impl Columns {
         frame(out, b'D', |out| {
             out.put_u16(u16::try_from(self.kinds.len()).unwrap_or(u16::MAX));
             for (index, (value, kind)) in values.zip(&self.kinds).enumerate() {
-                let is_disguised = self.is_described && !keeps_class(value, *kind);
-                if is_disguised || !values::put(out, value, *kind, format(formats, index) == 1) {
+                let is_binary = format(formats, index) == 1;
+                let is_disguised = (self.is_described || is_binary) && !keeps_class(value, *kind);
+                if is_disguised || !values::put(out, value, *kind, is_binary) {
                     unfit.get_or_insert((index, value.data_type(), *kind));
                 }
             }
