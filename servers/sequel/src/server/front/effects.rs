@@ -14,7 +14,7 @@ use crate::wire::{Bind, Message};
 
 /// Gives a request its own transaction, on servers of all versions (`Request::needs_own_transaction`).
 /// PostgreSQL would merge the identical notifications of requests that share one.
-pub(super) const ISOLATION: &str = "SELECT /* may call pg_notify */";
+const ISOLATION: &str = "SELECT /* may call pg_notify */";
 
 /// The types `bytea`, `text`, `json`, `bpchar`, `varchar` and `jsonb`.
 const TEXTS: &[u32] = &[17, 25, 114, 1042, 1043, 3802];
@@ -148,6 +148,16 @@ impl Session {
         self.settings.is_seeded |= reach.seeds;
         Ok(())
     }
+}
+
+/// The statement to append to a request that may notify.
+pub(super) fn isolation(reach: &Reach, statements: &[Statement]) -> Option<Statement> {
+    // These fire event triggers. Other definitions have their own transaction anyway.
+    let defines = |own: &Statement| {
+        begins_with(&own.sql, &["comment", "grant", "import", "refresh", "revoke", "security"])
+    };
+    (reach.may_notify() || statements.iter().any(defines))
+        .then(|| Statement { sql: ISOLATION.to_owned(), ..Statement::default() })
 }
 
 /// Refuses a request that needs a turn, which its session could not take.

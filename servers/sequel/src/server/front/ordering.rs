@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 
 use super::answers::{self, is_notices, put_result, refusal};
-use super::effects::{ISOLATION, check_request};
+use super::effects::{check_request, isolation};
 use super::group::{Group, Item, done, query};
 use super::handover::Handover;
 use super::resets;
@@ -209,9 +209,7 @@ impl Session {
             let has_own_path = settings.iter().any(|(name, _)| name == "search_path");
             statements.extend(boundary_checks(&effects, &statements, &catalog, has_own_path));
             group.handover = Handover::plan(&reach, &settings, &mut statements);
-            statements.extend(
-                reach.may_notify().then(|| Statement { sql: ISOLATION.to_owned(), ..Statement::default() }),
-            );
+            statements.extend(isolation(&reach, &statements));
             group.define_settings(&catalog, &mut settings);
             settings.extend(exact(&reach));
         }

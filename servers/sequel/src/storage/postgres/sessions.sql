@@ -61,17 +61,18 @@ CREATE OR REPLACE FUNCTION sequel.unwatch(names jsonb) RETURNS jsonb LANGUAGE pl
 DECLARE
     calls jsonb := coalesce(nullif(pg_catalog.current_setting('sequel.calls', true), ''), '{}');
     level text := pg_catalog.current_setting('sequel.own_level', true);
+    is_muted boolean := (level <> '' AND pg_catalog.current_setting('client_min_messages') <> 'debug1') IS TRUE;
     ignored text;
 BEGIN
     IF level <> '' THEN
         ignored := pg_catalog.set_config('trace_notify', 'off', true);
-        IF pg_catalog.current_setting('client_min_messages') = 'debug1' THEN ignored := pg_catalog.set_config('client_min_messages', level, true); END IF;
+        IF NOT is_muted THEN ignored := pg_catalog.set_config('client_min_messages', level, true); END IF;
     END IF;
     ignored := pg_catalog.set_config('search_path', sequel.current_setting('search_path'), true);
     ignored := pg_catalog.set_config('sequel.watch_path', '', true);
     ignored := pg_catalog.set_config('sequel.own_level', '', true);
     ignored := pg_catalog.set_config('sequel.calls', '', true);
-    RETURN pg_catalog.jsonb_build_object('values', sequel.setting_values(names), 'calls', calls);
+    RETURN pg_catalog.jsonb_build_object('values', sequel.setting_values(names), 'calls', calls, 'is_muted', is_muted);
 END $$;
 
 -- What now, today, tomorrow and yesterday mean in this transaction, in a form that all time types read.

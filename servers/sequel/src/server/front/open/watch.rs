@@ -50,6 +50,9 @@ struct Snapshot {
     values: BTreeMap<String, String>,
     #[serde(default)]
     calls: BTreeMap<String, Calls>,
+    /// Whether the statement has switched the debug messages off, and so may have notified unnoticed.
+    #[serde(default)]
+    is_muted: bool,
 }
 
 /// The values of the last `set_config()` for one setting, and of the last one for the session.
@@ -72,6 +75,7 @@ impl Watch {
             (b'D', Role::Value(Value::Snapshot), _) => {
                 let json = Body(response.body()).list(Body::value).ok().and_then(|values| *values.first()?);
                 self.snapshots.extend(serde_json::from_slice::<Snapshot>(json.unwrap_or_default()));
+                self.has_notified |= self.is_read && self.snapshots.iter().any(|own| own.is_muted);
                 true
             }
             (b'N', ..) if self.hides_notice(response) => true,
@@ -208,11 +212,11 @@ impl Session {
         let is_computed = reach.sets(COMPUTED);
         // The path that finds the traced `set_config()` finds the wrappers of lock functions too.
         let traces_calls = is_computed || reach.locking.is_unwrapped || reach.names(false).next().is_some();
-        let traces_notify = reach.listens || is_read && reach.may_notify();
+        let traces_notify = reach.listens || reach.is_dynamic || is_read && reach.notifies;
         if !traces_calls {
             self.open.locals.extend(reach.names(true).map(ToOwned::to_owned));
         }
-        if !traces_calls && !traces_notify && !reach.is_dynamic {
+        if !traces_calls && !traces_notify {
             return;
         }
         let arguments = bound.filter(|_| is_computed).map(arguments).unwrap_or_default();
