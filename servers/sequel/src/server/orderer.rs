@@ -109,7 +109,7 @@ impl Orderer {
         if request.has_pragmas() || request.settings.iter().any(is_optional) {
             match self.check_upgraded("a session that has changed a pragma can write").await {
                 Err(Answer::Reply(_)) if !request.has_pragmas() => {
-                    request.settings.retain(|own| !is_optional(own))
+                    request.settings.retain(|own| !is_optional(own));
                 }
                 checked => checked?,
             }

@@ -259,7 +259,7 @@ impl Casts<'_> {
     }
 
     /// Whether an operand is a text; `None` if its names are unknown or ambiguous.
-    fn is_text(&self, operand: Range<usize>) -> Option<bool> {
+    fn is_text(&self, mut operand: Range<usize>) -> Option<bool> {
         let tokens = self.tokens;
         let is_value =
             |&at: &usize| tokens.is_name(at) && !tokens.is(at, "null") && tokens.text(at + 1) != ".";
@@ -271,7 +271,7 @@ impl Casts<'_> {
             Some(false)
         } else if self.is_among(last, |own| &own.texts) && self.is_among(last, |own| &own.times) {
             None
-        } else if operand.clone().any(is_operator)
+        } else if operand.any(is_operator)
             || names.clone().any(|at| tokens.is_named(at, TEXT_TYPES) || self.is_among(at, |own| &own.texts))
             || is_parameter && self.has_text_parameter
         {

@@ -121,7 +121,7 @@ impl Session {
 
     /// Handles the arrival of the current catalog.
     pub(super) fn on_catalog(&mut self, catalog: Arc<Catalog>) {
-        self.catalog = Some(Arc::clone(&catalog));
+        let catalog = Arc::clone(self.catalog.insert(catalog));
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Classifying(mut group) => {
                 self.classify(&mut group, &catalog);

@@ -115,7 +115,7 @@ impl Session {
             }
             match answer {
                 Answer::Reply(reply) if reply.failed => {
-                    session.fail_commit(steps, reply.frames.concat().into())
+                    session.fail_commit(steps, reply.frames.concat().into());
                 }
                 Answer::Reply(reply) => {
                     // The client has the results. Warnings about the whole transaction follow them.

@@ -157,7 +157,7 @@ impl Watch {
             };
             match kept {
                 Some(Some(kept)) if Some(kept) != old || was_local => {
-                    changes.push(Change::setting(name, kept))
+                    changes.push(Change::setting(name, kept));
                 }
                 Some(_) => {}
                 None => changes.push(Change::Unknown(name.clone())),
