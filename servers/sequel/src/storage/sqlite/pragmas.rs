@@ -51,7 +51,7 @@ impl Pragmas {
     }
 
     pub(super) fn is_on(&self, name: &str) -> bool {
-        self.0.iter().any(|pair| *pair == (name, true))
+        self.0.contains(&(name, true))
     }
 
     pub(super) fn with(self, name: &str, is_on: bool) -> Self {

@@ -34,7 +34,7 @@ impl SqliteState {
         match (body.text(), body.text()) {
             (Ok(PRAGMAS), Ok(value)) => self.pragmas = Pragmas::decode(value),
             (Ok(LOCK_TIMEOUT), Ok(value)) => {
-                self.lock_timeout = value.parse().ok().map(Duration::from_millis)
+                self.lock_timeout = value.parse().ok().map(Duration::from_millis);
             }
             _ => return false,
         }

@@ -18,7 +18,7 @@ use crate::sql::{COUNTERS, Dialect, Tokens};
 use crate::wire::Message;
 
 /// Once a table has the largest rowid, SQLite draws new ones from 1 to 2^62. All but one in 2^34 are in this range,
-/// which spares ordinary inserts the check.
+/// so rows with small explicit rowids can still be inserted.
 const RANDOM_ROWIDS: std::ops::RangeInclusive<i64> = 1 << 28..=1 << 62;
 
 /// What a statement may do, according to the authorizer.
@@ -28,6 +28,8 @@ pub(super) struct Usage {
     counters: BTreeSet<(&'static str, Option<String>)>,
     /// The tables whose rows it changes or indexes.
     tables: BTreeSet<String>,
+    /// Those into which it inserts.
+    targets: BTreeSet<String>,
 }
 
 impl Usage {
@@ -37,8 +39,11 @@ impl Usage {
                 let counter = COUNTERS.iter().find(|name| name.eq_ignore_ascii_case(function_name));
                 self.counters.extend(counter.map(|name| (*name, context.accessor.map(str::to_owned))));
             }
-            AuthAction::Insert { table_name }
-            | AuthAction::Update { table_name, .. }
+            AuthAction::Insert { table_name } => {
+                self.tables.insert(table_name.to_owned());
+                self.targets.insert(table_name.to_owned());
+            }
+            AuthAction::Update { table_name, .. }
             | AuthAction::Delete { table_name }
             | AuthAction::CreateIndex { table_name, .. }
             | AuthAction::AlterTable { table_name, .. } => {
@@ -60,6 +65,8 @@ struct Rowids {
 #[derive(Debug, Default)]
 struct State {
     rowids: BTreeMap<String, Rowids>,
+    /// The tables that had the largest rowid before the statement. `REPLACE` deletes without calling the hook.
+    had_largest: Vec<String>,
     /// The connection's `total_changes()` before the statement.
     changed_before: u64,
     /// Whether `changes()` refers to a statement of this client.
@@ -110,7 +117,12 @@ impl Checks {
     /// Checks a statement that is about to run.
     pub(super) fn before(&self, connection: &Connection, sql: &str, usage: &Usage) -> Result<(), Message> {
         self.present.lock().has_read_now = false;
+        let mut had_largest = Vec::new();
+        for table in &usage.targets {
+            had_largest.extend(has_largest_rowid(connection, table)?.then(|| table.clone()));
+        }
         let mut state = self.state();
+        state.had_largest = had_largest;
         state.rowids.clear();
         state.changed_before = connection.total_changes();
         counters::check(connection, sql, usage, state.has_changes)
@@ -121,8 +133,9 @@ impl Checks {
         self.state().has_changes |= matches!(tag, Tag::Changes(_));
         let rowids = std::mem::take(&mut self.state().rowids);
         for (table, rowids) in rowids.iter().filter(|(_, rowids)| rowids.may_be_random) {
-            let query = format!("SELECT 1 FROM {} WHERE _rowid_ = ?", quoted(table));
-            if rowids.highest == i64::MAX || connection.prepare(&query)?.exists([i64::MAX])? {
+            let had_largest = rowids.highest == i64::MAX || self.state().had_largest.contains(table);
+            // The authorizer does not name the tables behind a virtual one.
+            if had_largest || has_largest_rowid(connection, table)? {
                 let message = format!(
                     "{table} has the largest rowid, so each server would choose another one for a new row"
                 );
@@ -201,6 +214,20 @@ impl Checks {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<bool> {
+    let query = format!("SELECT 1 FROM {} WHERE _rowid_ = ?", quoted(table));
+    match connection.prepare(&query).and_then(|mut query| query.exists([i64::MAX])) {
+        // A view has no rowids, nor does a table WITHOUT ROWID.
+        Err(error) if is_invalid_query(&error) => Ok(false),
+        found => found,
+    }
+}
+
+/// Whether an error is due to the text of a query, and so is the same on every server.
+fn is_invalid_query(error: &rusqlite::Error) -> bool {
+    error.sqlite_error_code().is_none_or(|code| code == ErrorCode::Unknown)
 }
 
 fn has_fail_clause(sql: &str) -> bool {

@@ -3,9 +3,9 @@
 //! A replacement of those functions is not told who calls it. So after a statement that has used `'now'`, the calls
 //! in those places are evaluated again for the rows that it has changed.
 
-use rusqlite::{Connection, ErrorCode};
+use rusqlite::Connection;
 
-use super::{Rowids, definitions, quoted};
+use super::{Rowids, definitions, is_invalid_query, quoted};
 use crate::sql::{Dialect, Tokens};
 use crate::storage::sqlite::clock::is_date_function;
 use crate::storage::sqlite::functions::RequestContext;
@@ -42,7 +42,7 @@ pub(super) fn check(
                 );
                 return Err(Message::error("42P17", message).hint("Use a trigger, or store the time itself."));
             }
-            Err(error) if error.sqlite_error_code().is_some_and(|code| code != ErrorCode::Unknown) => {
+            Err(error) if !is_invalid_query(&error) => {
                 return Err(error.into());
             }
             // A call may be valid only in its definition, such as one with a string in double quotes.
