@@ -65,7 +65,9 @@ impl Load {
             let now = self.acknowledged();
             if now >= target { Ok(()) } else { Err(format!("{now} of {target}")) }
         };
-        wait_until(WAIT_TIMEOUT * 2, "writes are acknowledged", reached).await?;
+        // One timeout for any number of writes would assert a rate.
+        let thousands = u32::try_from(target.saturating_sub(self.acknowledged()).div_ceil(1000))?;
+        wait_until(WAIT_TIMEOUT * 2 * thousands.max(1), "writes are acknowledged", reached).await?;
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,10 @@ use quorumkv_keeper::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_zookeeper_wire::{Answer, Connection, Hello, Session, body, op, open_acl};
 
-/// How often the server is killed.
+/// How often the server is killed at least, and how many answers each worker must exceed.
 const KILLS: u32 = 100;
+/// A loaded machine answers fewer requests between two kills, so the kills continue up to this number.
+const MAX_KILLS: u32 = 500;
 /// How long it may serve between two kills, at most.
 const SERVING_MS: u64 = 300;
 /// How long anybody waits for the server to be back.
@@ -38,7 +40,12 @@ const SETTINGS: [&str; 8] = [
 #[test]
 fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
     let mut keeperd = Keeperd::start(&SETTINGS)?;
-    let world = World { address: keeperd.address(), stop: AtomicBool::new(false), numbers: Mutex::default() };
+    let world = World {
+        address: keeperd.address(),
+        stop: AtomicBool::new(false),
+        served_workers: AtomicUsize::new(0),
+        numbers: Mutex::default(),
+    };
     let mut setup = Session::start(&world.address)?;
     for path in ["/sequential", "/set", "/ephemeral", "/plain"] {
         setup.create(path, b"", 0)?;
@@ -54,7 +61,7 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
             scope.spawn(move || world.stopping(|| ephemeral(world))),
             scope.spawn(move || world.stopping(|| plain(world))),
         ];
-        let killed = world.stopping(|| kills(world, &mut keeperd));
+        let killed = world.stopping(|| kills(world, &mut keeperd, workers.len()));
         world.stop.store(true, Ordering::Relaxed);
         for worker in workers {
             let done = worker.join().expect("no panic in a worker")?;
@@ -74,6 +81,8 @@ fn a_hundred_kills_lose_nothing_that_was_acknowledged() -> Result<()> {
 struct World {
     address: String,
     stop: AtomicBool,
+    /// How many workers have had more than [`KILLS`] answers.
+    served_workers: AtomicUsize,
     /// Sequential znodes whose creation was acknowledged, ever.
     numbers: Mutex<HashSet<String>>,
 }
@@ -93,9 +102,10 @@ impl World {
     }
 }
 
-fn kills(world: &World, keeperd: &mut Keeperd) -> Result<u64> {
-    for kill in 0..KILLS {
-        if !world.is_running() {
+fn kills(world: &World, keeperd: &mut Keeperd, workers: usize) -> Result<u64> {
+    for kill in 0..MAX_KILLS {
+        let is_enough = kill >= KILLS && world.served_workers.load(Ordering::Relaxed) == workers;
+        if is_enough || !world.is_running() {
             break;
         }
         thread::sleep(Duration::from_millis(fastrand::u64(20..SERVING_MS)));
@@ -124,6 +134,9 @@ impl<'a> Survivor<'a> {
     /// Sends a request once. `None` if the connection broke, which leaves the outcome unknown.
     fn ask(&mut self, op: i32, body: &[u8]) -> Result<Option<Answer>> {
         if let Ok(answer) = self.session.call(op, body) {
+            if self.answers == u64::from(KILLS) {
+                self.world.served_workers.fetch_add(1, Ordering::Relaxed);
+            }
             self.answers += 1;
             return Ok(Some(answer));
         }
