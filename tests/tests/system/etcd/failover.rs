@@ -135,7 +135,12 @@ async fn without_a_quorum_only_serializable_reads_are_answered() -> Result<()> {
     let delayed = tokio::spawn(async move { last.call(PutRequest::new("key", "new")).await });
     cluster.start_node(1)?;
     let put = delayed.await?;
-    ensure!(put.is_ok() || began.elapsed() >= Duration::from_secs(7), "{put:?}");
+    if let Err(status) = put {
+        assert_eq!(status, Status::OUTCOME_UNKNOWN);
+        ensure!(began.elapsed() >= Duration::from_secs(7), "the put ended after {:?}", began.elapsed());
+        let put = async || patient.call(PutRequest::new("key", "new")).await;
+        wait_until(WAIT_TIMEOUT, "the quorum accepts a put", put).await?;
+    }
     Ok(cluster.end().await?)
 }
 
