@@ -376,6 +376,20 @@ mutants! {
     TooFewReplicas,
     /// Retention trusts timestamps that are missing or in the future.
     RetentionTrustsTimestamps,
+    /// Compaction removes records that are younger than `min.compaction.lag.ms`.
+    CompactionIgnoresLag,
+    /// A tombstone expires before `delete.retention.ms` has passed.
+    TombstoneExpiresEarly,
+    /// Records count as compacted although their keys did not fit into the map.
+    UnmappedRecordsClean,
+    /// Compaction removes the last record of a partition.
+    LastRecordCompacted,
+    /// A mapped record supersedes a later one of its key.
+    OlderRecordSupersedes,
+    /// A tombstone expires although a batch that stayed whole has a record of its key.
+    TombstoneExpiresBeforeRecord,
+    /// A batch counts as compacted although it has kept a superseded record.
+    UnfilteredBatchClean,
 
     // Ordered SQL (docs/sequeld/design.md).
     /// Sequences that advanced without a commit are not restored.

@@ -9,6 +9,7 @@ mod admin;
 pub mod authorizer;
 pub mod catalog;
 mod cluster;
+pub mod compaction;
 mod configs;
 mod dispatch;
 mod fetch;

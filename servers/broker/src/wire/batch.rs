@@ -276,12 +276,18 @@ pub(crate) fn with_checksum(mut batch: Vec<u8>) -> Bytes {
 /// Encodes a batch with a single record.
 #[must_use]
 pub fn single(key: &[u8], value: &[u8], time_ms: i64) -> Bytes {
+    keyed(key, Some(value), time_ms)
+}
+
+/// Encodes a batch with a single record, which is a tombstone if it has no value.
+#[must_use]
+pub fn keyed(key: &[u8], value: Option<&[u8]>, time_ms: i64) -> Bytes {
     let mut record = BytesMut::new();
     record.put_u8(0);
     record.put_slice(&[0, 0]);
-    for part in [key, value] {
-        put_varint(&mut record, i64::try_from(part.len()).unwrap_or(i64::MAX));
-        record.put_slice(part);
+    for part in [Some(key), value] {
+        put_varint(&mut record, part.map_or(-1, |part| i64::try_from(part.len()).unwrap_or(i64::MAX)));
+        record.put_slice(part.unwrap_or_default());
     }
     put_varint(&mut record, 0);
     let mut body = BytesMut::new();
