@@ -115,6 +115,7 @@ fn clusters_of_brokers_keep_what_they_promise_to_producers_and_consumers() {
     assert!(
         total.repeated > 0
             && total.consumed > total.produced
+            && total.compacted > CLUSTERS
             && total.commits > 0
             && total.assignments > CLUSTERS
             && total.inherited > CLUSTERS

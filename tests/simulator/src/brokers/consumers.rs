@@ -189,6 +189,9 @@ impl World {
         while !records.is_empty() {
             let batch = Batch::read(records).expect("only whole batches come");
             let (record, rest) = records.split_at(batch.bytes);
+            while offset < batch.base && self.history.compacted.contains(&(partition, offset)) {
+                offset += 1;
+            }
             let stored = self.history.record(partition, offset);
             assert!(
                 stored.is_some_and(|stored| stored == record),

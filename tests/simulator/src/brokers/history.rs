@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorumkv_broker::core::compaction::Progress;
 use quorumkv_broker::core::log::{Change, PartitionBatch, PartitionId};
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::entry::{Body, Entry};
@@ -19,17 +20,26 @@ pub(super) const TOPIC: &str = "t";
 /// Its partition count.
 pub(super) const PARTITIONS: i32 = 2;
 
-/// The records of each partition, indexed by offset.
-pub(super) type Records = BTreeMap<PartitionId, Vec<Bytes>>;
+/// The records of each partition.
+pub(super) type Records = BTreeMap<PartitionId, PartitionLog>;
+
+/// The files of a partition.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub(super) struct PartitionLog {
+    /// Batches of one record each, by offset.
+    pub(super) batches: BTreeMap<i64, Bytes>,
+    pub(super) end: i64,
+    pub(super) progress: Progress,
+}
 
 /// Appends records, as the files of a broker do.
 pub(super) fn append(records: &mut Records, parts: &[PartitionBatch]) {
     for part in parts {
         let batch = Batch::read(&part.batch).expect("only batches that were checked are logged");
         let partition = records.entry(part.partition).or_default();
-        let end = i64::try_from(partition.len()).expect("there are few");
-        assert_eq!(batch.base, end, "a record gets the next offset");
-        partition.push(part.batch.clone());
+        assert_eq!(batch.base, partition.end, "a record gets the next offset");
+        partition.batches.insert(batch.base, part.batch.clone());
+        partition.end = batch.end();
     }
 }
 
@@ -46,6 +56,8 @@ pub(super) struct History {
     origins: BTreeMap<i32, Vec<(EntryId, i64)>>,
     /// The first offsets of the partitions.
     pub(super) starts: BTreeMap<i32, i64>,
+    /// The partitions and offsets of the records that some broker has rightly compacted.
+    pub(super) compacted: BTreeSet<(i32, i64)>,
     /// The notes of the group that has members, and the offsets that those have committed.
     pub(super) notes: Vec<String>,
     pub(super) member_offsets: BTreeSet<i64>,
@@ -63,6 +75,7 @@ impl History {
             numbers: BTreeMap::new(),
             origins: BTreeMap::new(),
             starts: BTreeMap::new(),
+            compacted: BTreeSet::new(),
             notes: Vec::new(),
             member_offsets: BTreeSet::new(),
             settings: BTreeMap::new(),
@@ -150,6 +163,6 @@ impl History {
     /// The record at an offset.
     pub(super) fn record(&self, partition: i32, offset: i64) -> Option<&Bytes> {
         let (_, records) = self.records.iter().find(|(id, _)| id.index == partition)?;
-        records.get(usize::try_from(offset).ok()?)
+        records.batches.get(&offset)
     }
 }

@@ -4,10 +4,11 @@
 //! their disks, and new ones join. The client guarantees are checked throughout: an acknowledged record is at
 //! its acknowledged offset, exactly once and in order if the producer is idempotent; consumers read exactly
 //! these records at every broker, and never have to reset; and a group resumes from its committed offset. The
-//! modules on members, administrators, replicas and retention each state their own invariants.
+//! modules on members, administrators, replicas, retention and compaction each state their own invariants.
 
 mod admins;
 mod clients;
+mod compaction;
 mod consumers;
 mod faults;
 mod history;
@@ -32,6 +33,8 @@ pub struct Summary {
     pub repeated: u64,
     /// Records consumed.
     pub consumed: u64,
+    /// Records that compaction has removed, on all brokers.
+    pub compacted: u64,
     /// Offsets that groups have committed.
     pub commits: u64,
     /// Assignments that members of a group were given.
@@ -56,6 +59,7 @@ simulation!(
     produced,
     repeated,
     consumed,
+    compacted,
     commits,
     assignments,
     inherited,
@@ -70,12 +74,12 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { produced, repeated, consumed, commits, leaders, crashes, snapshots, disks_lost, .. } =
             self;
-        let Self { assignments, inherited, settings, .. } = self;
+        let Self { assignments, inherited, settings, compacted, .. } = self;
         write!(
             f,
             "{produced} records acknowledged, {repeated} of them sent twice, {consumed} read, {commits} offsets committed, \
              {assignments} assignments, {inherited} requests of inherited members, {settings} settings changed, \
-             {leaders} leaders, {crashes} kills, {snapshots} brokers restored, {disks_lost} disks lost"
+             {compacted} records compacted, {leaders} leaders, {crashes} kills, {snapshots} brokers restored, {disks_lost} disks lost"
         )
     }
 }

@@ -10,6 +10,7 @@ use quorumkv_broker::wire::topics::{CreatableTopic, CreatableTopicConfig, Create
 use quorumkv_broker::wire::{ErrorCode, Request, Response};
 
 use super::clients::{Role, Subject};
+use super::compaction;
 use super::history::{PARTITIONS, TOPIC};
 use super::retention::timestamp;
 use super::world::World;
@@ -53,9 +54,14 @@ impl Producer {
         }
     }
 
-    fn record(&self, client: usize, now: u64) -> Bytes {
+    fn record(&self, client: usize, now: u64, is_compacted: bool) -> Bytes {
         let text = format!("{client}-{}", self.next);
-        let record = single(b"", text.as_bytes(), timestamp(self.next, now));
+        let (value, time_ms) = (text.as_bytes(), timestamp(self.next, now));
+        let record = if is_compacted {
+            compaction::record(self.next, value, time_ms)
+        } else {
+            single(b"", value, time_ms)
+        };
         if self.id < 0 { record } else { batch::with_producer(&record, self.id, 0, self.next) }
     }
 }
@@ -77,25 +83,30 @@ impl World {
         }
         if self.producer(name).lacks_topic {
             self.producer(name).lacks_topic = false;
+            let mut settings = vec![("min.insync.replicas", self.min_in_sync.to_string())];
+            if self.is_compacted {
+                settings.extend(compaction::settings());
+            }
+            let config = |(name, value): (&str, String)| CreatableTopicConfig {
+                name: name.to_owned(),
+                value: Some(value),
+            };
             let topic = CreatableTopic {
                 name: TOPIC.to_owned(),
                 num_partitions: PARTITIONS,
                 replication_factor: -1,
-                configs: vec![CreatableTopicConfig {
-                    name: "min.insync.replicas".to_owned(),
-                    value: Some(self.min_in_sync.to_string()),
-                }],
+                configs: settings.into_iter().map(config).collect(),
                 ..Default::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
             self.send_request(name, Subject::Topic, CREATE_TOPICS, Request::CreateTopics(request));
         }
         let more = if self.clients_stopped { 0 } else { self.rng.usize(0..3) };
-        let now = self.now;
+        let (now, is_compacted) = (self.now, self.is_compacted);
         let producer = self.producer(name);
         for _ in 0..more {
             if producer.pending.len() < MAX_IN_FLIGHT {
-                let (number, record) = (producer.next, producer.record(name, now));
+                let (number, record) = (producer.next, producer.record(name, now, is_compacted));
                 let pending = Pending { number, record, is_sent: false, was_sent_before: false };
                 producer.pending.push_back(pending);
                 producer.next += 1;

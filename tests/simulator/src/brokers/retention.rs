@@ -30,7 +30,7 @@ pub(super) fn timestamp(number: i32, now: u64) -> i64 {
 
 impl History {
     /// The timestamp of a record, and the time of its commit.
-    fn times(&self, partition: i32, offset: i64) -> Option<(i64, i64)> {
+    pub(super) fn times(&self, partition: i32, offset: i64) -> Option<(i64, i64)> {
         let batch = Batch::read(self.record(partition, offset)?).ok()?;
         Some((batch.newest_ms, self.origin(partition, offset)?.1))
     }

@@ -113,10 +113,9 @@ impl World {
                 let FetchPlan { mut response, reads, delayed, .. } = *plan;
                 let mut bytes = 0;
                 for read in reads {
-                    let all = process.records.get(&read.partition).map_or(&[][..], Vec::as_slice);
-                    let first = usize::try_from(read.offset).expect("it was checked");
+                    let all = process.records.get(&read.partition).into_iter();
                     let mut found = BytesMut::new();
-                    for record in &all[first..] {
+                    for (_, record) in all.flat_map(|log| log.batches.range(read.offset..)) {
                         if !found.is_empty() && found.len() + record.len() > read.max_bytes {
                             break;
                         }
@@ -249,6 +248,9 @@ impl Cluster for World {
         });
         self.schedule(0, Event::Tick(id, incarnation));
         self.schedule(0, Event::Reconcile(id, incarnation));
+        if self.is_compacted {
+            self.schedule(0, Event::Compact(id, incarnation));
+        }
         self.connect_all(id);
     }
 

@@ -12,6 +12,7 @@ use quorumkv_replica as replica;
 use super::Summary;
 use super::admins::SETTINGS;
 use super::clients::{Call, Client, Role};
+use super::compaction;
 use super::consumers::Consumer;
 use super::history::{History, PARTITIONS};
 use super::members::Member as GroupMember;
@@ -44,6 +45,7 @@ const NUMBER_SHIFT: u32 = 56;
 pub(super) enum Event {
     Tick(NodeId, u64),
     Reconcile(NodeId, u64),
+    Compact(NodeId, u64),
     ClientStep(usize),
     ToBroker(NodeId, u64, Call, i16, Box<Request>),
     ToClient(Call, Option<Box<Response>>),
@@ -71,6 +73,8 @@ pub(super) struct World {
     pub(super) healed: bool,
     /// The topic's `min.insync.replicas`.
     pub(super) min_in_sync: usize,
+    /// Whether the topic is compacted.
+    pub(super) is_compacted: bool,
     /// Since when each follower has been cut off from its leader.
     pub(super) silent_since: BTreeMap<Pair, u64>,
     /// The initial members.
@@ -117,6 +121,7 @@ impl World {
         }
         Self {
             min_in_sync: [1, 1, 2, 4][rng.usize(0..4)],
+            is_compacted: seed % 4 == 3,
             silent_since: BTreeMap::new(),
             rng,
             now: 1_000_000,
@@ -183,12 +188,16 @@ impl World {
                 self.expire(id);
                 self.schedule(MEMBERSHIP_INTERVAL, Event::Reconcile(id, incarnation));
             }
+            Event::Compact(id, incarnation) if self.lives(id, incarnation) => {
+                self.compact(id);
+                self.schedule(compaction::INTERVAL, Event::Compact(id, incarnation));
+            }
             Event::ToBroker(id, incarnation, call, version, request)
                 if self.lives(id, incarnation) && self.arrives(call) =>
             {
                 self.on_request(id, call, version, *request);
             }
-            Event::Tick(..) | Event::Reconcile(..) | Event::ToBroker(..) => {}
+            Event::Tick(..) | Event::Reconcile(..) | Event::Compact(..) | Event::ToBroker(..) => {}
             Event::ClientStep(client) => self.client_step(client),
             Event::ToClient(call, response) => self.on_response(call, response.map(|response| *response)),
             Event::Fault => self.fault(),
@@ -196,14 +205,23 @@ impl World {
         }
     }
 
-    /// All brokers have identical state and records.
+    /// All brokers have identical state, and identical records unless each compacts its own.
     fn expect_one_state(&self) {
         let ids = self.ids();
         let held = |id: &NodeId| self.servers[id].process.as_ref().expect("all run again");
         for id in &ids[1..] {
             let (first, other) = (held(&ids[0]), held(id));
             assert!(first.core.state() == other.core.state(), "{id} and {} differ at the end", ids[0]);
-            assert!(first.records == other.records, "{id} and {} have other records at the end", ids[0]);
+            assert!(
+                self.is_compacted || first.records == other.records,
+                "{id} and {} have other records at the end",
+                ids[0]
+            );
+        }
+        if self.is_compacted {
+            for id in ids {
+                self.expect_compaction(id);
+            }
         }
     }
 
