@@ -26,6 +26,7 @@ use super::owner::{Event, Owner, Sources};
 use super::tls::{Handshakes, Port};
 use super::{Config, StartError, fail, pods, startup, succession};
 use crate::core::Settings;
+use crate::core::ensemble::Provenance;
 use crate::storage::Storage;
 
 /// The capacity of the owner's event queue. It exceeds what all connections together can queue, so none of
@@ -120,7 +121,7 @@ impl Run {
             // Older builds refuse unknown files in the data directory, but not in the log's folder.
             quorumkv_connect::persist_in(config.data_dir.join("log").join(quorumkv_connect::ADDRESSES_FILE));
         }
-        let probed = config.ensemble.as_ref().map(|_| config.four_letter_words.clone());
+        let probed = may_wait_for_others(config).then(|| config.four_letter_words.clone());
         let joining = async {
             pods::list_all_pods(config).await?;
             join(
@@ -282,6 +283,12 @@ impl Shutdown {
     fn fail(&self, reason: &str) {
         fail(&self.to_failure, reason.to_owned());
     }
+}
+
+/// Whether the start can depend on other servers. Without a list, it does only after a shrink.
+fn may_wait_for_others(config: &Config) -> bool {
+    config.ensemble.is_some()
+        || Provenance::read(&config.data_dir).is_ok_and(|it| !it.former_members.is_empty())
 }
 
 async fn wait_for(tasks: &Tasks) {
