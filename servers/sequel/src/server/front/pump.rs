@@ -216,6 +216,11 @@ impl Pump<'_> {
             Command::Fill(fill) => {
                 if let Some(agent) = self.agent {
                     agent.before_commit(self.session).await?;
+                    if let Err(error) = agent.check_bypassed(self.session, &fill).await {
+                        self.turn = Slot::Empty;
+                        self.session.refuse_fill(&error);
+                        return Ok(());
+                    }
                 }
                 self.session.on_filled(self.turn.fill(&self.front.orderer, fill).await);
             }

@@ -102,6 +102,11 @@ impl LockClient<'_> {
         let _ = self.locks.enabled.subscribe().wait_for(|is_enabled| *is_enabled == Some(true)).await;
     }
 
+    /// Whether any server may use the table by now; `None` without ZooKeeper.
+    pub(super) async fn find_table(&self) -> Option<bool> {
+        timeout(STORE_TIMEOUT, self.locks.find_table()).await.ok()?
+    }
+
     pub(super) fn held(&self) -> BTreeSet<Lock> {
         self.locks.demand().clients.get(&self.id).map(|holdings| holdings.locks.clone()).unwrap_or_default()
     }

@@ -171,6 +171,17 @@ impl Locks {
         Ok(())
     }
 
+    /// Looks for the table ahead of the next sweep.
+    pub(super) async fn find_table(&self) -> Option<bool> {
+        let session = self.session().await?;
+        session.sync(&self.path()).await.ok()?;
+        let exists = session.created(&self.path()).await.ok()?.is_some();
+        if exists {
+            self.enabled.send_replace(Some(true));
+        }
+        Some(exists)
+    }
+
     /// Removes the claims of servers whose sessions have ended.
     async fn purge(&self, session: &Session) -> Result<(), StoreError> {
         let mut gone = self.read(session).await?.0.servers();

@@ -38,16 +38,31 @@ BEGIN
     RETURN answer = 1;
 END $$;
 
+-- Precedes the replay of a statement. A call whose results differ reads them from a cursor: unlike a setting, its position
+-- survives the rollback of an EXCEPTION block.
+CREATE OR REPLACE FUNCTION sequel.record_results(results text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    mixed text[];
+    remaining refcursor;
+BEGIN
+    PERFORM pg_catalog.set_config('sequel.lock_results', results, true);
+    FOR mixed IN SELECT pg_catalog.regexp_matches(results, ';([^=]+)=([tf]*(?:tf|ft)[tf]*)', 'g') LOOP
+        remaining := 'sequel ' || pg_catalog.replace(mixed[1], 'advisory_', '');
+        IF EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name = remaining::text) THEN CLOSE remaining; END IF;
+        OPEN remaining NO SCROLL FOR SELECT pg_catalog.unnest(pg_catalog.string_to_array(mixed[2], NULL));
+    END LOOP;
+END $$;
+
 -- The next recorded result of a call. The last one repeats. A call that the session has not made gets no lock.
 CREATE OR REPLACE FUNCTION sequel.recorded_result(call text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     results text := coalesce(pg_catalog.current_setting('sequel.lock_results', true), '');
-    at int := nullif(pg_catalog.strpos(results, ';' || call || '='), 0) + pg_catalog.length(call) + 2;
+    own text := pg_catalog.split_part(pg_catalog.split_part(results, ';' || call || '=', 2), ';', 1);
+    remaining refcursor := 'sequel ' || pg_catalog.replace(call, 'advisory_', '');
+    result text;
 BEGIN
-    IF pg_catalog.substr(results, at + 1, 1) IN ('t', 'f') THEN
-        PERFORM pg_catalog.set_config('sequel.lock_results', overlay(results PLACING '' FROM at FOR 1), true);
-    END IF;
-    RETURN coalesce(pg_catalog.substr(results, at, 1) = 't', false);
+    IF own ~ 'tf|ft' THEN FETCH remaining INTO result; END IF;
+    RETURN coalesce(result, pg_catalog.right(own, 1)) = 't';
 END $$;
 
 -- Does the work of the function with this name, without its suffix _shared.

@@ -23,6 +23,18 @@ CREATE FUNCTION first_job() RETURNS int LANGUAGE sql AS 'SELECT id FROM job WHER
 CREATE FUNCTION touch_job() RETURNS void LANGUAGE sql SET lock_timeout = '50ms' AS 'UPDATE job SET runs = 9 WHERE id = 1';
 CREATE FUNCTION fetch_job() RETURNS int LANGUAGE sql AS $$
     UPDATE job SET runs = runs + 1 WHERE id = (SELECT id FROM job WHERE runs = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id $$;
+CREATE FUNCTION see_when_free(id int) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    FOR attempt IN 1..500 LOOP
+        BEGIN
+            IF NOT pg_try_advisory_xact_lock(id) THEN RAISE raise_exception; END IF;
+            PERFORM see(id);
+            RETURN;
+        EXCEPTION WHEN raise_exception THEN
+            PERFORM pg_sleep(0.02);
+        END;
+    END LOOP;
+END $$;
 CREATE VIEW leader AS SELECT pg_try_advisory_lock(5) AS leads;
 CREATE VIEW locked_job AS SELECT id FROM job WHERE id = 1 FOR UPDATE;
 CREATE VIEW seen_job AS SELECT id, see(id) FROM job WHERE id = 1;

@@ -1,8 +1,10 @@
 //! The IO of a session's advisory locks: it answers the wrappers, and keeps the cluster's table in step with the
 //! session's database.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Question, Subject, errors};
 use crate::core::locks::{Denial, Lock};
+use crate::core::turn::Fill;
 use crate::server::Orderer;
 use crate::server::front::connection::Front;
 use crate::server::front::session::Session;
@@ -24,6 +27,8 @@ const MAX_WAIT_IN_TURN: Duration = Duration::from_secs(2);
 /// The interval at which an answer is given again, since the monitor's connection may have been lost with it.
 const ANSWER_AGAIN: Duration = Duration::from_secs(1);
 
+const NO_ZOOKEEPER: &str = "there is no connection to ZooKeeper";
+
 /// Acts for one session on PostgreSQL. Dropping it releases the session's locks.
 pub(in crate::server::front) struct Agent<'a> {
     client: LockClient<'a>,
@@ -31,6 +36,8 @@ pub(in crate::server::front) struct Agent<'a> {
     orderer: &'a Orderer,
     process: i32,
     has_answered: AtomicBool,
+    /// The held locks that unwrapped calls have taken in a turn.
+    adopted: Mutex<BTreeSet<Lock>>,
 }
 
 /// The work for the session's current statement.
@@ -61,7 +68,14 @@ impl<'a> Agent<'a> {
         let (locks, monitor) = front.locks.as_ref()?;
         let process = Body(greeting.iter().find(|frame| frame.tag() == b'K')?.body()).i32().ok()?;
         let client = locks.client().await;
-        Some(Self { client, monitor, orderer: &front.orderer, process, has_answered: AtomicBool::new(false) })
+        Some(Self {
+            client,
+            monitor,
+            orderer: &front.orderer,
+            process,
+            has_answered: AtomicBool::new(false),
+            adopted: Mutex::default(),
+        })
     }
 
     /// Releases what the last statement has released, before its client learns that it has ended. An error ends
@@ -73,6 +87,7 @@ impl<'a> Agent<'a> {
         }
         if session.is_idle() {
             session.locks.position = None;
+            session.locks.may_have_bypassed &= !session.is_between_transactions();
             if std::mem::take(&mut session.locks.is_unsettled) && session.locks.is_enabled {
                 session.locks.holds_any = self.follow_database().await.map_err(errors::fatal)?;
             }
@@ -98,6 +113,34 @@ impl<'a> Agent<'a> {
         if may_hold && !self.client.cover_turn().await { Err(errors::lost()) } else { Ok(()) }
     }
 
+    /// Checks the locks that a transaction has taken without asking, after its local rollback. An error fails its
+    /// commit.
+    pub(in crate::server::front) async fn check_bypassed(
+        &self,
+        session: &Session,
+        fill: &Fill,
+    ) -> Result<(), Message> {
+        let has_writes = fill.results.iter().any(Option::is_some);
+        if !has_writes || !session.locks.may_have_bypassed {
+            return Ok(());
+        }
+        if !session.locks.is_enabled {
+            // Its turn does not exclude the sessions that use the table.
+            let exists = self.client.find_table().await.ok_or_else(|| errors::unavailable(NO_ZOOKEEPER))?;
+            return if exists { Err(errors::upgraded()) } else { Ok(()) };
+        }
+        if self.adopted().is_empty() {
+            return Ok(());
+        }
+        // A lock that has outlasted the rollback would also outlast the transaction of each applier.
+        let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
+        if self.adopted().is_disjoint(&held) { Ok(()) } else { Err(errors::kept_by_appliers()) }
+    }
+
+    fn adopted(&self) -> MutexGuard<'_, BTreeSet<Lock>> {
+        self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Cancels a statement that holds up all writes while it waits for a lock which only its database knows of.
     pub(in crate::server::front) async fn end_local_wait(&self, session: &mut Session) {
         if self.monitor.end_wait(self.process).await == Ok(true) {
@@ -108,6 +151,7 @@ impl<'a> Agent<'a> {
     /// Makes the session's locks in the cluster those in its database. Returns whether there are any.
     async fn follow_database(&self) -> Result<bool, Message> {
         let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
+        self.adopted().retain(|lock| held.contains(lock));
         self.client.retain(&held).await;
         for lock in held.difference(&self.client.held()) {
             self.acquire(*lock, false).await?.map_err(errors::denied)?;
@@ -117,7 +161,7 @@ impl<'a> Agent<'a> {
 
     async fn acquire(&self, lock: Lock, waits: bool) -> Result<Result<u64, Denial>, Message> {
         let result = self.client.acquire(lock, waits).await;
-        result.ok_or_else(|| errors::unavailable("there is no connection to ZooKeeper"))
+        result.ok_or_else(|| errors::unavailable(NO_ZOOKEEPER))
     }
 
     async fn decide(&self, question: Question, stance: Stance, position: u64) -> Result<Verdict, Message> {
@@ -154,6 +198,7 @@ impl<'a> Agent<'a> {
         let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
         for lock in held.difference(&self.client.held()) {
             if stance != Stance::Waits {
+                self.adopted().insert(*lock);
                 self.wait(*lock, stance, None).await?;
             } else if self.acquire(*lock, false).await?.map_err(errors::denied)? > position {
                 return Err(errors::unwrapped());

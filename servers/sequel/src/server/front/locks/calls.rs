@@ -34,6 +34,10 @@ impl Calls {
         self.0.len() <= MAX_CALLS
     }
 
+    pub(in crate::server::front) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(in crate::server::front) fn clear(&mut self) {
         self.0 = Vec::new();
     }
@@ -46,7 +50,7 @@ impl Calls {
             results.entry(format!(";{name} {lock}=")).or_default().push(if *result { 't' } else { 'f' });
         }
         let text: String = results.into_iter().flat_map(<[String; 2]>::from).collect();
-        let sql = "SELECT pg_catalog.set_config('sequel.lock_results', $1, true)";
+        let sql = "SELECT sequel.record_results($1)";
         (!text.is_empty()).then(|| Statement {
             sql: sql.to_owned(),
             values: vec![Some(text.into())],

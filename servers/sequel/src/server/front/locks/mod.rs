@@ -53,6 +53,8 @@ pub(super) struct SessionLocks {
     question: Option<Question>,
     /// The error that replaces the database's next one.
     failure: Option<Message>,
+    /// Whether the current transaction may have taken a lock without asking the cluster.
+    may_have_bypassed: bool,
     is_warned: bool,
 }
 
@@ -100,6 +102,7 @@ impl SessionLocks {
                     .is_some_and(|bind| String::from_utf8_lossy(bind.body()).contains("_advisory_"))
         };
         self.expected.is_advisory |= reach.is_dynamic && statements.iter().any(mentions_lock);
+        self.may_have_bypassed |= self.needs_check() || self.expected.is_advisory && !self.is_enabled;
     }
 
     /// The error for relaying them, if a lock could end before it is noticed.

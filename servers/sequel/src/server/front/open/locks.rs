@@ -75,6 +75,11 @@ impl Session {
         }
     }
 
+    /// Fails the commit whose script the agent has kept from the log.
+    pub(in crate::server::front) fn refuse_fill(&mut self, error: &Message) {
+        self.resume_steps(|session, steps, _| session.fail_commit(steps, error.bytes()));
+    }
+
     /// Gives the turn back, waits for a lock, and starts the write again. Its failure has released the fence.
     pub(super) fn yield_turn(&mut self, steps: &mut Steps, failed: &Exchange, lock: Lock) {
         (self.open.turn, self.turn_command) = (None, Some(Command::Withdraw));

@@ -248,8 +248,8 @@ impl Session {
             return self.refuse(steps, &rows_before_write());
         }
         let is_bound = steps.units.len() == 1 && steps.units[0].messages.is_empty();
-        if let Some(group) =
-            steps.watched.take().filter(|_| is_bound && !self.open.has_turn() && !self.locks.holds_any)
+        let uses_locks = self.locks.holds_any || !self.locks.calls.is_empty();
+        if let Some(group) = steps.watched.take().filter(|_| is_bound && !self.open.has_turn() && !uses_locks)
         {
             steps.unordered = Some(group.from(0, failed.has_columns || !steps.is_simple, failed.notices));
             steps.units.clear();
