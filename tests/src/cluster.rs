@@ -299,6 +299,16 @@ impl Cluster {
         Ok(wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await?)
     }
 
+    /// Starts a node that is no member, and waits until it answers, so that it can be added.
+    ///
+    /// # Errors
+    /// It does not start, or does not answer.
+    pub async fn start_spare(&self, i: usize) -> Result<()> {
+        self.start_node(i)?;
+        wait_until(WAIT_TIMEOUT, &format!("node {i} answers"), async || self.status(i).await).await?;
+        Ok(())
+    }
+
     /// Waits until a running node leads the highest epoch that any running node knows.
     ///
     /// # Errors

@@ -51,7 +51,7 @@ async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() -> R
     let load = Load::start(&cluster, "load", 8, 32);
     load.progress(200).await?;
     for new in 1..5 {
-        cluster.start_node(new)?;
+        cluster.start_spare(new).await?;
         let told = member(&cluster, &["add", cluster.endpoint(new), "-o", "table"]).await?;
         ensure!(told.contains("is a voter"), "{told}");
         let nodes: Vec<_> = (0..=new).collect();
@@ -171,7 +171,7 @@ async fn a_dead_member_is_replaced_by_a_node_elsewhere() -> Result<()> {
     load.progress(200).await?;
     let dead = (cluster.leader().await? + 1) % 3;
     cluster.kill(dead)?;
-    cluster.start_node(3)?;
+    cluster.start_spare(3).await?;
     let told =
         member(&cluster, &["replace", cluster.endpoint(dead), cluster.endpoint(3), "-o", "json"]).await?;
     ensure!(told.contains("\"quorum\":2"), "{told}");

@@ -5,9 +5,9 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Version;
+use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::{check_serving, wait_identical};
 use quorumkv_tests::cluster::writers::Load;
-use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
@@ -117,8 +117,7 @@ pub(crate) async fn grow(new: &Cluster) -> Result<quorumkv_tests::cluster::compa
     }
     new.wait_node_ready(0).await?;
     for i in 1..new.size() {
-        new.start_node(i)?;
-        wait_until(WAIT_TIMEOUT, "the new node answers", async || new.status(i).await).await?;
+        new.start_spare(i).await?;
         let output = new.kvctl(&["-e", new.endpoint(0), "member", "add", new.endpoint(i)]).await?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
