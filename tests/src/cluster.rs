@@ -299,13 +299,14 @@ impl Cluster {
         Ok(wait_until(WAIT_TIMEOUT, &format!("node {i} is ready"), ready).await?)
     }
 
-    /// Starts a node that is no member, and waits until it answers, so that it can be added.
+    /// Starts a node that is no member, and waits until it has found its cluster, so that it can be added.
     ///
     /// # Errors
-    /// It does not start, or does not answer.
+    /// It does not start, or does not find the cluster.
     pub async fn start_spare(&self, i: usize) -> Result<()> {
         self.start_node(i)?;
-        wait_until(WAIT_TIMEOUT, &format!("node {i} answers"), async || self.status(i).await).await?;
+        let found = async || self.status(i).await?.cluster.context("it knows no cluster");
+        wait_until(WAIT_TIMEOUT, &format!("node {i} has found its cluster"), found).await?;
         Ok(())
     }
 
