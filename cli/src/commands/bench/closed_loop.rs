@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::progress::Progress;
 use super::system::{Load, System, Target};
-use super::work::Work;
+use super::work::{Call, Work};
 use crate::exit::{Code, Failure};
 
 pub(super) const WARM_UP: Duration = Duration::from_secs(1);
@@ -170,7 +171,8 @@ async fn closed_loop(
             return failed;
         }
         let (call, key) = work.next(&mut random);
-        let result = target.call(call, &key, &work.value(&key)).await;
+        let value = if call == Call::Put { work.value() } else { Bytes::new() };
+        let result = target.call(call, &key, &value).await;
         let (measuring, over) = (phase.get() == Phase::MEASURE, phase.get() == Phase::STOP);
         match result {
             Ok(()) if measuring => notes.add(begun.elapsed()),

@@ -61,7 +61,7 @@ impl System for Kvd {
 
     async fn fill(&self, load: &Load, keys: &[Bytes]) -> Result<(), Failure> {
         let puts = keys.iter().zip(self.clients.iter().cycle()).map(|(key, client)| async move {
-            let value = load.work.value(key);
+            let value = load.work.value();
             transfer::put(client, Record::new(key.clone(), value), load.timeout).await
         });
         write_concurrently(load, puts).await

@@ -12,6 +12,7 @@ mod peers;
 mod progress;
 mod report;
 mod system;
+mod values;
 mod work;
 
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::values;
 use crate::commands::bench::arguments::{BenchArguments, Op};
 
 /// One operation of a client.
@@ -19,11 +20,7 @@ pub(super) enum Call {
 /// The maximum number of cached keys. Others are generated on demand.
 const MAX_CACHED_KEYS: usize = 100_000;
 
-/// The number of different values. If all were equal, a system that compresses blocks of rows would store next to
-/// nothing. More would not fit into the processor's cache.
-const VALUES: usize = 256 << 10;
-
-/// The keys and the values. They live until the process ends. A copy of static data costs nothing, not even an
+/// The cached keys live until the process ends. A copy of static data costs nothing, not even an
 /// atomic counter for which all threads would compete.
 pub(super) struct Work {
     pub(super) op: Op,
@@ -31,15 +28,6 @@ pub(super) struct Work {
     /// The first keys.
     cached: Vec<Bytes>,
     pub(super) value_size: usize,
-    /// Each value is a part of this.
-    noise: Bytes,
-}
-
-/// Incompressible bytes; otherwise large values would be free for systems that compress.
-pub(super) fn noise(length: usize) -> Vec<u8> {
-    let mut bytes = vec![0; length];
-    fastrand::fill(&mut bytes);
-    bytes
 }
 
 impl Work {
@@ -47,15 +35,12 @@ impl Work {
         let forever = |bytes: Vec<u8>| Bytes::from_static(Vec::leak(bytes));
         let cached = (0..arguments.keys.min(MAX_CACHED_KEYS)).map(|number| forever(name(number))).collect();
         let (value_size, count) = (arguments.value_size, arguments.keys);
-        Self { op: arguments.op, count, cached, value_size, noise: forever(noise(VALUES + value_size)) }
+        Self { op: arguments.op, count, cached, value_size }
     }
 
-    /// The value of a key.
-    pub(super) fn value(&self, key: &[u8]) -> Bytes {
-        let hash = key
-            .iter()
-            .fold(0_usize, |hash, &byte| (hash + usize::from(byte)).wrapping_mul(0x9E37_79B1) % VALUES);
-        self.noise.slice(hash..hash + self.value_size)
+    /// A new value.
+    pub(super) fn value(&self) -> Bytes {
+        values::fresh(self.value_size)
     }
 
     /// All keys.

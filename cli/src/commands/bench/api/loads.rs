@@ -13,7 +13,7 @@ use super::watchers::{Digest, Watchers, micros_since};
 use super::{ApiArguments, Store};
 use crate::commands::bench::closed_loop::{WARM_UP, histogram};
 use crate::commands::bench::figures::{Figures, percentiles, rate};
-use crate::commands::bench::work::noise;
+use crate::commands::bench::values;
 use crate::exit::{Code, Failure};
 
 /// The number of keys that are written, as in the default of `kvctl bench`.
@@ -55,7 +55,7 @@ impl<'a, S: Store> Bench<'a, S> {
         watching: Vec<S>,
     ) -> Self {
         let prefix = format!("bench/{:08x}/", fastrand::u32(..));
-        let value = noise(arguments.value_size as usize).into();
+        let value = values::fresh(arguments.value_size as usize);
         Self { arguments, timeout, writers, watching, prefix, value, streams: JoinSet::new() }
     }
 

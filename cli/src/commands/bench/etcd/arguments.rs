@@ -27,6 +27,12 @@ pub(crate) struct EtcdArguments {
     /// Value size in bytes
     #[arg(long, value_name = "B", default_value_t = 256, value_parser = value_parser!(u32).range(..=1 << 20))]
     pub(super) value_size: u32,
+    /// Prefix of the keys; no other key may have it [default: a new one under bench/]
+    #[arg(long, value_name = "PREFIX")]
+    pub(super) prefix: Option<String>,
+    /// Assume that the keys exist, and skip the initial fill of put, get and list
+    #[arg(long, requires = "prefix")]
+    pub(super) filled: bool,
     /// Number of keys in a page of a list
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = value_parser!(u32).range(1..))]
     pub(super) page: u32,
@@ -38,6 +44,8 @@ pub(crate) struct EtcdArguments {
 /// A load
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum EtcdLoad {
+    /// Keys per second while each is written once, in transactions
+    Fill,
     /// Puts per second
     Put,
     /// Kubernetes' transactions per second: compare the revision, put, else get
@@ -52,6 +60,12 @@ pub(super) enum EtcdLoad {
 
 impl EtcdArguments {
     pub(super) fn keys(&self) -> usize {
-        self.keys.unwrap_or(if self.load == EtcdLoad::List { 100_000 } else { 10_000 }) as usize
+        let keys = self.keys.unwrap_or(if self.load == EtcdLoad::List { 100_000 } else { 10_000 });
+        // Comparisons hold only if each client has a key of its own.
+        keys.max(if self.load == EtcdLoad::Txn { self.clients } else { 1 }) as usize
+    }
+
+    pub(super) const fn value_size(&self) -> usize {
+        self.value_size as usize
     }
 }

@@ -100,7 +100,7 @@ impl Bench<'_> {
         // A failed transaction may take effect later, and so make one later comparison fail.
         let (mut revision, mut in_doubt) = (0, 0_u64);
         loop {
-            if let Ok(response) = connection.call(update(&key, revision, &self.value)).await {
+            if let Ok(response) = connection.call(update(&key, revision, self.value())).await {
                 if !response.succeeded {
                     let rest = in_doubt.checked_sub(1);
                     in_doubt = rest.ok_or_else(|| wrong_answer("a key has changed without a transaction"))?;

@@ -11,11 +11,12 @@ use tokio::time::{interval, sleep};
 use super::{Bench, wrong_answer};
 use crate::commands::bench::closed_loop::WARM_UP;
 use crate::commands::bench::figures::{Figures, figure, median_and_max, rate};
+use crate::commands::bench::values::is_intact;
 use crate::exit::Failure;
 
 impl Bench<'_> {
     pub(super) async fn lists(&self) -> Result<Figures, Failure> {
-        self.fill().await?;
+        self.ensure_filled().await?;
         let (puts, begun) = (Cell::new(0), Instant::now());
         let times = tokio::select! {
             Err(failure) = self.write_steadily(&puts) => return Err(failure),
@@ -33,7 +34,7 @@ impl Bench<'_> {
             tokio::select! {
                 _ = ticks.tick(), if puts.len() < self.arguments.clients as usize => {
                     let key = fastrand::usize(..self.arguments.keys());
-                    let put = PutRequest::new(self.key(key), self.value.clone());
+                    let put = PutRequest::new(self.key(key), self.value());
                     let connection = self.connection(key).clone();
                     puts.spawn(async move { connection.call(put).await });
                 }
@@ -69,10 +70,10 @@ impl Bench<'_> {
             let is_sound = usize::try_from(page.count) == Ok(left)
                 && page.kvs.len() == left.min(self.arguments.page as usize)
                 && page.more == (page.kvs.len() < left)
-                && page
-                    .kvs
-                    .iter()
-                    .all(|item| item.mod_revision <= request.revision && item.value == self.value);
+                && page.kvs.iter().all(|item| {
+                    item.mod_revision <= request.revision
+                        && is_intact(&item.value, self.arguments.value_size())
+                });
             let Some(last) = page.kvs.last().filter(|_| is_sound) else {
                 return Err(wrong_answer(format!("page {pages} of a list is wrong, with {left} keys left")));
             };

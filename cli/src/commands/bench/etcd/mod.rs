@@ -6,7 +6,7 @@ mod failover;
 mod list;
 mod rates;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -17,8 +17,7 @@ use quorumkv_etcd::status::Status;
 
 pub(crate) use arguments::EtcdArguments;
 
-use super::figures;
-use super::work::noise;
+use super::{figures, values};
 use crate::exit::{Code, Failure};
 use crate::options::ClientOptions;
 use crate::output::Output;
@@ -40,6 +39,11 @@ pub(crate) async fn run(
     let bench = Bench::connect(arguments, options).await?;
     let figures = match arguments.load {
         EtcdLoad::Put | EtcdLoad::Txn | EtcdLoad::Get => bench.closed_loop().await?,
+        EtcdLoad::Fill => {
+            let begun = Instant::now();
+            bench.fill().await?;
+            vec![("keys_per_s", figures::rate(arguments.keys() as u64, begun.elapsed()))]
+        }
         EtcdLoad::List => bench.lists().await?,
         EtcdLoad::Failover => bench.failovers(output).await?,
     };
@@ -54,7 +58,6 @@ struct Bench<'a> {
     connections: Vec<Client>,
     /// The prefix of all keys. No other run has the same.
     prefix: String,
-    value: Bytes,
 }
 
 impl<'a> Bench<'a> {
@@ -64,26 +67,36 @@ impl<'a> Bench<'a> {
         for endpoint in arguments.etcd.iter().cycle().take(arguments.connections as usize) {
             connections.push(connector.connect(endpoint).await?);
         }
-        let prefix = format!("bench/{:08x}/", fastrand::u32(..));
-        Ok(Self {
-            arguments,
-            connector,
-            connections,
-            prefix,
-            value: noise(arguments.value_size as usize).into(),
-        })
+        let prefix = arguments.prefix.clone().unwrap_or_else(|| format!("bench/{:08x}/", fastrand::u32(..)));
+        Ok(Self { arguments, connector, connections, prefix })
     }
 
-    /// Writes each key once.
-    async fn fill(&self) -> Result<(), Failure> {
-        let (keys, step) = (self.arguments.keys(), (FILL_BYTES / self.value.len().max(1)).min(FILL_PUTS));
+    async fn ensure_filled(&self) -> Result<(), Failure> {
+        if !self.arguments.filled {
+            self.fill().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes each key once, and returns the revision of each.
+    async fn fill(&self) -> Result<Vec<i64>, Failure> {
+        let (keys, step) =
+            (self.arguments.keys(), (FILL_BYTES / self.arguments.value_size().max(1)).min(FILL_PUTS));
         let transactions = (0..keys).step_by(step).enumerate().map(|(number, first)| {
-            let put = |key| PutRequest::new(self.key(key), self.value.clone()).into();
+            let put = |key| PutRequest::new(self.key(key), self.value()).into();
             let success = (first..keys.min(first + step)).map(put).collect();
             self.connection(number).call(TxnRequest { success, ..TxnRequest::default() })
         });
-        let responses = stream::iter(transactions).buffer_unordered(FILL_CONCURRENCY);
-        Ok(responses.map_ok(drop).try_collect().await?)
+        let mut responses = stream::iter(transactions).buffered(FILL_CONCURRENCY);
+        let mut revisions = Vec::with_capacity(keys);
+        while let Some(response) = responses.try_next().await? {
+            revisions.resize(keys.min(revisions.len() + step), revision_after(&response));
+        }
+        Ok(revisions)
+    }
+
+    fn value(&self) -> Bytes {
+        values::fresh(self.arguments.value_size())
     }
 
     fn connection(&self, number: usize) -> &Client {
@@ -100,10 +113,10 @@ impl<'a> Bench<'a> {
 }
 
 /// Kubernetes' update of a key that has this revision.
-fn update(key: &Bytes, revision: i64, value: &Bytes) -> TxnRequest {
+fn update(key: &Bytes, revision: i64, value: Bytes) -> TxnRequest {
     TxnRequest {
         compare: vec![Compare::mod_revision(key.clone(), revision)],
-        success: vec![PutRequest::new(key.clone(), value.clone()).into()],
+        success: vec![PutRequest::new(key.clone(), value).into()],
         failure: vec![RangeRequest::key(key.clone()).into()],
     }
 }

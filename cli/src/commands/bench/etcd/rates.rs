@@ -10,28 +10,31 @@ use tokio::task::JoinSet;
 use super::{Bench, EtcdLoad, revision_after, update, wrong_answer};
 use crate::commands::bench::closed_loop::{WARM_UP, histogram};
 use crate::commands::bench::figures::{Figures, percentiles, rate};
+use crate::commands::bench::values;
 use crate::exit::Failure;
 
 impl Bench<'_> {
     /// The clients share out the keys, so every comparison must hold. Each request takes one at random.
     pub(super) async fn closed_loop(&self) -> Result<Figures, Failure> {
         let (load, clients) = (self.arguments.load, self.arguments.clients as usize);
-        if load == EtcdLoad::Get {
-            self.fill().await?;
-        }
+        let all = self.arguments.keys();
+        let revisions = if load == EtcdLoad::Txn {
+            self.fill().await?
+        } else {
+            self.ensure_filled().await?;
+            vec![0; all]
+        };
         let begin = Instant::now() + WARM_UP;
         let (end, mut tasks) = (begin + self.time(), JoinSet::new());
         for client in 0..clients {
-            let all = self.arguments.keys();
-            let first = if load == EtcdLoad::Txn { client } else { client % all };
-            let numbers = (first..all.max(first + 1)).step_by(clients);
-            let mut keys = Vec::from_iter(numbers.map(|key| (self.key(key), 0)));
-            let (connection, value) = (self.connection(client).clone(), self.value.clone());
+            let numbers = (client % all..all).step_by(clients);
+            let mut keys = Vec::from_iter(numbers.map(|key| (self.key(key), revisions[key])));
+            let (connection, value_size) = (self.connection(client).clone(), self.arguments.value_size());
             tasks.spawn(async move {
                 let (mut latencies, mut sent) = (Vec::new(), Instant::now());
                 while sent < end {
                     let chosen = fastrand::usize(..keys.len());
-                    request(&connection, load, &mut keys[chosen], &value).await?;
+                    request(&connection, load, &mut keys[chosen], value_size).await?;
                     let now = Instant::now();
                     if (begin..end).contains(&now) {
                         latencies.push(u32::try_from((now - sent).as_micros()).unwrap_or(u32::MAX));
@@ -55,12 +58,12 @@ async fn request(
     connection: &Client,
     load: EtcdLoad,
     (key, revision): &mut (Bytes, i64),
-    value: &Bytes,
+    value_size: usize,
 ) -> Result<(), Failure> {
     if load == EtcdLoad::Put {
-        connection.call(PutRequest::new(key.clone(), value.clone())).await?;
+        connection.call(PutRequest::new(key.clone(), values::fresh(value_size))).await?;
     } else if load == EtcdLoad::Txn {
-        let response = connection.call(update(key, *revision, value)).await?;
+        let response = connection.call(update(key, *revision, values::fresh(value_size))).await?;
         if !response.succeeded {
             return Err(wrong_answer("a key has changed without a transaction"));
         }

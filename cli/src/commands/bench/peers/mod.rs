@@ -133,7 +133,7 @@ async fn smoke_test<S: Connect>(peer: &Peer, load: &Load) -> Result<(), Failure>
     let mut client = system.target(0);
     for call in load.work.calls() {
         let first = &peer.endpoints[0];
-        within(load.timeout, S::NAME, first, client.call(*call, key, &load.work.value(key))).await?;
+        within(load.timeout, S::NAME, first, client.call(*call, key, &load.work.value())).await?;
     }
     system.close().await;
     Ok(())

@@ -240,7 +240,7 @@ impl System for Redis {
         let puts = keys.iter().map(|key| {
             let mut connection = leader.clone();
             let put = async move {
-                let put = connection.put(key, &load.work.value(key)).await;
+                let put = connection.put(key, &load.work.value()).await;
                 put.map(drop).map_err(|error| failure(&connection.endpoint, &error))
             };
             within(load.timeout, Self::NAME, &leader.endpoint, put)

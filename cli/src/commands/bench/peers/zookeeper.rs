@@ -162,7 +162,7 @@ impl System for ZooKeeper {
         let first = &self.sessions[0];
         within(load.timeout, Self::NAME, &first.endpoint, first.create_parent()).await?;
         let writes = keys.iter().zip(self.sessions.iter().cycle()).map(|(key, client)| {
-            let write = async move { client.write(key, &load.work.value(key)).await };
+            let write = async move { client.write(key, &load.work.value()).await };
             within(load.timeout, Self::NAME, &client.endpoint, write)
         });
         write_concurrently(load, writes).await

@@ -152,7 +152,7 @@ impl System for Etcd {
     async fn fill(&self, load: &Load, keys: &[Bytes]) -> Result<(), Failure> {
         let puts = keys.iter().zip(self.shared.iter().cycle()).map(|(key, kv)| {
             let put =
-                async move { kv.request(PutRequest::new(key.clone(), load.work.value(key))).await.map(drop) };
+                async move { kv.request(PutRequest::new(key.clone(), load.work.value())).await.map(drop) };
             within(load.timeout, Self::NAME, &kv.endpoint, put)
         });
         write_concurrently(load, puts).await
