@@ -93,6 +93,12 @@ impl Mutant {
         self as usize >= Self::SequencesNotRestored as usize && self.is_simulated()
     }
 
+    /// Whether it is in the store of kvd.
+    #[must_use]
+    pub const fn concerns_store(self) -> bool {
+        self as usize >= Self::TableNotSynced as usize
+    }
+
     /// Its name, as it is given on a command line.
     #[must_use]
     pub fn name(self) -> String {

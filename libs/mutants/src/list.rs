@@ -566,4 +566,50 @@ mutants! {
     AclBeforeUpgrade,
     /// A change of users or ACLs is answered before the followers have applied it.
     AclAnsweredEarly,
+
+    // The store of kvd (docs/design/store.md). The model test of `libs/state` finds them.
+    /// A table is not synced.
+    TableNotSynced,
+    /// The manifest is replaced before the names of its tables are durable.
+    TableNamesNotSynced,
+    /// A new manifest gets its name before it is synced.
+    ManifestNotSynced,
+    /// A checkpoint ends before the name of its manifest is durable.
+    ManifestNameNotSynced,
+    /// The manifest is overwritten in place.
+    ManifestWrittenInPlace,
+    /// The manifest that a killed process has left counts as durable.
+    OpenedManifestNotSynced,
+    /// A replaced table is removed while the durable manifest lists it.
+    TableRemovedBeforeCheckpoint,
+    /// A replaced table is removed while a reader has it.
+    TableRemovedUnderReader,
+    /// A checkpoint that has failed is assumed not to have reached the disk.
+    FailedCheckpointIgnored,
+    /// A merge drops tombstones although there are older runs.
+    TombstoneDroppedEarly,
+    /// A restart forgets how far the runs of a merge were consumed.
+    MergePositionForgotten,
+    /// Scans still skip a range of tombstones after a put into it.
+    GapOutlivesPut,
+    /// The value of an expired row is never released.
+    ExpiredValueKept,
+    /// A value that is replaced without history is never released.
+    ReplacedValueKept,
+    /// A replaced value is released although the history has it.
+    HistoryValueReleased,
+    /// Rows expire by a compaction mark that is only in the write buffer.
+    BufferedMarkExpiresRows,
+    /// A batch leaves the write buffer although its flush has failed.
+    FailedFlushDropsBatch,
+    /// A snapshot becomes the state without a checkpoint.
+    SnapshotNotCheckpointed,
+    /// `CURRENT` names a database before the name of its directory is durable.
+    DatabaseNameNotSynced,
+    /// A new `CURRENT` gets its name before it is synced.
+    CurrentNotSynced,
+    /// The old database is removed before the name of the new `CURRENT` is durable.
+    CurrentNameNotSynced,
+    /// The `CURRENT` that a killed process has left counts as durable.
+    OpenedCurrentNotSynced,
 }

@@ -1,0 +1,53 @@
+//! Errors of the engine.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The result of an operation of the engine.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why an operation has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The disk returned other data than was written, or could not return it.
+    #[error("{path} is damaged: {problem}")]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// A write failed, or a read for a reason that says nothing about the data.
+    #[error("cannot use {path}: {source}")]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The reason.
+        source: io::Error,
+    },
+    /// The data is not in memory, and the reader must not wait for the disk.
+    #[error("the read would block")]
+    WouldBlock,
+}
+
+impl Error {
+    pub(crate) fn damaged(path: &Path, problem: impl Into<String>) -> Self {
+        Self::Damaged { path: path.to_owned(), problem: problem.into() }
+    }
+
+    pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        |source| Self::Io { path: path.to_owned(), source }
+    }
+
+    /// Classifies the failure to read a file that must exist.
+    pub(crate) fn unreadable(path: &Path) -> impl Fn(io::Error) -> Self {
+        |source| match source.kind() {
+            io::ErrorKind::NotFound => Self::damaged(path, "it is missing"),
+            io::ErrorKind::UnexpectedEof => Self::damaged(path, "it is truncated"),
+            _ if source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
+                Self::damaged(path, format!("it cannot be read: {source}"))
+            }
+            _ => Self::io(path)(source),
+        }
+    }
+}
