@@ -65,7 +65,7 @@ impl NewCluster {
     ) -> Result<Self, RecoverError> {
         let mut data_dir = DataDir::open(to)?;
         let (node, address) = (data_dir.identity().node, address.map(HostPort::to_string));
-        let state = State::open(&data_dir.state(), Options::for_loading()).map_err(RecoverError::make)?;
+        let state = State::open(&data_dir.state(), Options::default()).map_err(RecoverError::make)?;
         let member = Member { node, address: address.as_deref().unwrap_or(NO_ADDRESS).to_owned() };
         let configuration = open(&state, fill(&state)?, member).map_err(RecoverError::make)?;
         drop(state);

@@ -76,9 +76,9 @@ impl ClientSnapshots {
         }
     }
 
-    /// Drops idle snapshots, or all of them if the database has to be reopened.
-    pub(crate) fn expire(&self, is_reopen_pending: bool) {
-        self.lock().retain(|_, snapshot| !is_reopen_pending && snapshot.is_current());
+    /// Drops idle snapshots.
+    pub(crate) fn expire(&self) {
+        self.lock().retain(|_, snapshot| snapshot.is_current());
     }
 
     /// Drops all snapshots.
@@ -108,9 +108,9 @@ mod tests {
         assert!(snapshots.get(kept[0], None).is_some(), "its last page may be asked for again");
         assert!(snapshots.keep(view(), None).is_some());
         assert!(snapshots.get(kept[0], None).is_none() && snapshots.get(kept[1], None).is_some());
-        snapshots.expire(false);
+        snapshots.expire();
         assert!(snapshots.get(kept[1], None).is_some());
-        snapshots.expire(true);
+        snapshots.close_all();
         assert!(snapshots.get(kept[1], None).is_none());
     }
 }

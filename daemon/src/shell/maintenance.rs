@@ -128,7 +128,7 @@ impl Maintenance {
             applier.submit(Job::Persist);
         }
         self.snapshots.expire();
-        self.node.snapshots.expire(self.node.state().is_reopen_pending());
+        self.node.snapshots.expire();
         self.node.metrics.access(&self.node.state().access());
         self.node.metrics.usage(self.node.state().lease_count(), self.node.state().history_bytes());
         self.node.metrics.cache(self.node.state().cached_bytes(), self.node.state().take_blocking_reads());

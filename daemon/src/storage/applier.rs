@@ -12,8 +12,7 @@ use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use quorumkv_server::threads::spawn_essential;
-use quorumkv_state::BackgroundThreads;
-use quorumkv_state::{Fill, Progress, RestoreError, Staging, State};
+use quorumkv_state::{Fill, Progress, ReserveThread, RestoreError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::flusher::{Flusher, Task};
@@ -70,7 +69,7 @@ pub(crate) struct Applier {
     flusher: Flusher,
     /// The applier's thread and the flusher's, in the order in which they end.
     threads: [JoinHandle<()>; 2],
-    _background: BackgroundThreads,
+    _reserve: ReserveThread,
 }
 
 impl Applier {
@@ -94,9 +93,9 @@ impl Applier {
             digest: None,
         };
         let thread = spawn_essential("kvd", "applier", move || worker.run(&queue))?;
-        let background = BackgroundThreads::start(state.clone(), die)?;
+        let reserve = ReserveThread::start(state.clone())?;
         let threads = [thread, flusher_thread];
-        Ok(Self { state, observer, jobs, unfinished, flusher, threads, _background: background })
+        Ok(Self { state, observer, jobs, unfinished, flusher, threads, _reserve: reserve })
     }
 
     /// Queues a job.

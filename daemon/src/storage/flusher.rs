@@ -1,5 +1,5 @@
-//! The thread that moves the write buffer into the database and makes the state durable. Entries continue to be
-//! applied meanwhile, so neither reads nor events wait for the disk.
+//! The thread that moves the write buffer into the database, maintains that, and makes it durable. Entries continue
+//! to be applied meanwhile, so neither reads nor events wait for the disk.
 //!
 //! Each task names the entry up to which it moves. So it never takes the database past the entry of a digest that
 //! is queued behind it.
@@ -29,8 +29,8 @@ const MAX_TIME_BEFORE_MOVE: Duration = Duration::from_secs(10);
 /// The same with history. Every change then reaches the database anyway, so waiting would only take memory.
 const MAX_TIME_WITH_HISTORY: Duration = Duration::from_secs(1);
 
-/// The pause between two steps that free the space of replaced values, while there are no tasks.
-const VALUE_GC_PAUSE: Duration = Duration::from_millis(20);
+/// The pause between two steps of maintenance, while there are no tasks.
+const CLEANING_PAUSE: Duration = Duration::from_millis(20);
 
 /// A task for the thread. Tasks are done in order.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Flusher {
     ) -> std::io::Result<(Self, JoinHandle<()>)> {
         let ((tasks, queue), flags) = (channel(), Arc::<Flags>::default());
         let worker =
-            Worker { state, done, flags: Arc::clone(&flags), moved_at: Instant::now(), is_collecting: false };
+            Worker { state, done, flags: Arc::clone(&flags), moved_at: Instant::now(), is_cleaning: false };
         let thread = spawn_essential("kvd", "flusher", move || worker.run(&queue))?;
         Ok((Self { tasks, flags }, thread))
     }
@@ -106,15 +106,15 @@ struct Worker {
     done: UnboundedSender<Done>,
     flags: Arc<Flags>,
     moved_at: Instant,
-    /// Whether there is more space of replaced values to free.
-    is_collecting: bool,
+    /// Whether more maintenance is due.
+    is_cleaning: bool,
 }
 
 impl Worker {
     fn run(mut self, queue: &Receiver<Task>) {
         loop {
             let before = self.state.applied();
-            match queue.recv_timeout(if self.is_collecting { VALUE_GC_PAUSE } else { IDLE_BEFORE_MOVE }) {
+            match queue.recv_timeout(if self.is_cleaning { CLEANING_PAUSE } else { IDLE_BEFORE_MOVE }) {
                 Ok(task) => self.execute(task),
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
@@ -122,10 +122,10 @@ impl Worker {
                     let has_history = self.state.settings().history.is_some();
                     let max_time =
                         if has_history && !is_idle { MAX_TIME_WITH_HISTORY } else { MAX_TIME_BEFORE_MOVE };
-                    if (is_idle && !self.is_collecting) || self.moved_at.elapsed() > max_time {
-                        self.is_collecting = self.move_upto(before.version);
-                    } else if self.is_collecting {
-                        self.is_collecting = self.maintain(State::clean);
+                    if (is_idle && !self.is_cleaning) || self.moved_at.elapsed() > max_time {
+                        self.is_cleaning = self.move_upto(before.version);
+                    } else {
+                        self.is_cleaning = self.maintain(State::clean);
                     }
                 }
             }
@@ -135,12 +135,14 @@ impl Worker {
     fn execute(&mut self, task: Task) {
         match task {
             Task::Move(upto) => {
-                // Under load, each move frees space in proportion to what it writes.
-                self.is_collecting = false;
-                self.move_upto(upto);
+                self.is_cleaning = self.move_upto(upto);
                 self.flags.is_moving.store(false, Ordering::Relaxed);
             }
-            Task::Persist(upto) => self.persist(upto),
+            Task::Persist(upto) => {
+                self.persist(upto);
+                // With a short log, this may be the only kind of task for a long time.
+                self.is_cleaning = self.maintain(State::clean);
+            }
             Task::Digest(task) => self.hand_out_view(task),
             Task::Install(staging) => {
                 let snapshot = staging.identity();
@@ -157,7 +159,7 @@ impl Worker {
         self.flags.is_broken.load(Ordering::Relaxed)
     }
 
-    /// Returns whether there is more space of replaced values to free.
+    /// Returns whether more maintenance is due.
     fn move_upto(&mut self, upto: Version) -> bool {
         self.moved_at = Instant::now();
         self.maintain(|state| state.move_upto(upto))
@@ -206,14 +208,11 @@ impl Worker {
     /// it.
     fn failed(&self, error: &str, cause: Cause) {
         self.flags.is_broken.store(true, Ordering::Release);
-        let what = match cause {
-            Cause::Damage => Some(error.to_owned()),
-            Cause::Earlier => self.state.find_damage().ok().flatten(),
-            Cause::NoSpace | Cause::Disk => None,
-        };
-        match what {
-            Some(what) => self.report(Done::StateBroken { database: self.state.database(), what }),
-            None => die(error),
+        match cause {
+            Cause::Damage => {
+                self.report(Done::StateBroken { database: self.state.database(), what: error.to_owned() })
+            }
+            Cause::NoSpace | Cause::Disk => die(error),
         }
     }
 

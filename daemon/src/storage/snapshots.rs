@@ -129,14 +129,12 @@ impl SnapshotServer {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Drops unused snapshots, or all of them if the database has to be reopened. Replicas that were reading
-    /// one begin with another.
+    /// Drops unused snapshots.
     pub(crate) fn expire(&self) {
-        let is_reopen_pending = self.state.is_reopen_pending();
         self.open
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, snapshot| !is_reopen_pending && snapshot.used.elapsed() < IDLE_TIMEOUT);
+            .retain(|_, snapshot| snapshot.used.elapsed() < IDLE_TIMEOUT);
     }
 }
 

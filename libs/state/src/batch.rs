@@ -1,6 +1,6 @@
 //! The changes of consecutive entries, which go into the database together.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Bound, Range};
 use std::sync::OnceLock;
 
@@ -24,8 +24,7 @@ use crate::store::is_key;
 /// The approximate memory of a key, a change or a lease, besides its own bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// The combined effect of consecutive entries. Each key reaches `data` once. fjall gives all items of a batch
-/// one sequence number, and could not tell which of two values for a key is later.
+/// The combined effect of consecutive entries. Each key reaches `data` once.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     /// The entry before the first one, and the settings then.
@@ -61,7 +60,7 @@ pub(crate) struct Batch {
     pub(crate) results: Vec<Row>,
     /// Requests whose results are in the database and are no longer needed. Some of these requests may have
     /// come again.
-    forgotten: Vec<RequestId>,
+    pub(crate) forgotten: Vec<RequestId>,
     pub(crate) horizon: Option<Version>,
     pub(crate) configuration: Option<Configuration>,
 }
@@ -74,6 +73,13 @@ pub(crate) struct Change {
     pub(crate) position: Option<u32>,
     /// `None` for a delete.
     pub(crate) record: Option<Record>,
+}
+
+impl Change {
+    /// Its place in the history, if it belongs there.
+    pub(crate) fn id(&self) -> Option<ChangeId> {
+        Some(ChangeId { version: self.version, position: self.position? })
+    }
 }
 
 /// The changes of one key in a batch.
@@ -180,27 +186,27 @@ impl Batch {
         self.horizon = horizon.or(self.horizon);
     }
 
-    /// Merges two consecutive batches that nobody reads.
-    pub(crate) fn followed_by(mut self, next: Self) -> Self {
+    /// Merges two consecutive batches, for readers from the end of `next` on.
+    pub(crate) fn followed_by(mut self, next: &Self) -> Self {
         let changes = next.data.iter().flat_map(|(key, changes)| changes.iter().map(move |one| (key, one)));
         let mut changes = Vec::from_iter(changes);
         changes.sort_unstable_by_key(|(_, change)| (change.version, change.position));
         for (key, change) in changes {
             self.set(key, change.clone(), Version::ZERO);
         }
-        for ((id, version), lease) in next.leases {
+        for (&(id, version), &lease) in &next.leases {
             self.set_lease(id, version, lease);
         }
-        for (version, change) in next.access {
+        for (version, change) in next.access.iter().cloned() {
             self.add_access(version, change);
         }
-        self.forgotten.extend(next.forgotten);
+        self.forgotten.extend(&next.forgotten);
         Self {
             applied: next.applied,
             settings: next.settings,
             taken: self.taken + next.taken,
             horizon: next.horizon.or(self.horizon),
-            configuration: next.configuration.or(self.configuration),
+            configuration: next.configuration.clone().or(self.configuration),
             ..self
         }
     }
@@ -288,15 +294,6 @@ impl Batch {
     /// Whether the entries delete keys; `None` if they change no key.
     pub(crate) fn deletes(&self) -> Option<bool> {
         (!self.data.is_empty()).then_some(self.deleted > 0)
-    }
-
-    /// Requests whose results have to be removed from the database.
-    pub(crate) fn forgotten(&self) -> impl Iterator<Item = RequestId> {
-        let back: HashSet<RequestId, RandomState> = match self.forgotten.is_empty() {
-            true => HashSet::default(),
-            false => self.results.iter().map(|row| row.request).collect(),
-        };
-        self.forgotten.iter().copied().filter(move |request| !back.contains(request))
     }
 
     /// The last change of a key up to a version.

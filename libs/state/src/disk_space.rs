@@ -14,19 +14,19 @@ use std::time::{Duration, Instant};
 use quorumkv_wal::FreeSpace;
 use rustix::fs::FallocateFlags;
 
-use crate::error::is_out_of_space;
+use crate::error::Cause;
 use crate::reserve::{RELEASE_BYTES, RESERVED_INODES, Reserve};
 
-/// With less free space than this, the database may be unable to write a batch to its journal, or a table.
+/// With less free space than this, the database may be unable to write a batch.
 const MIN_FREE_BYTES: u64 = 16 << 20;
 
-/// The inodes that a flush or a small compaction needs: for tables, a manifest and a temporary file.
+/// The inodes that a flush or a step of maintenance needs: for tables and a manifest.
 const MIN_FREE_INODES: u64 = 6;
 
 /// Puts need this many free inodes, besides the reserved ones.
 const INODES_FOR_PUTS: u64 = 2 * MIN_FREE_INODES;
 
-/// The free space in which any usual compaction of fjall fits.
+/// The most that a quota has to leave before puts are accepted again.
 const AMPLE_BYTES: u64 = 256 << 20;
 
 /// The size of the probe that looks for a quota while none is known, and the pause between such probes.
@@ -73,9 +73,6 @@ pub(crate) struct DiskSpace {
     reserve: Mutex<Reserve>,
     /// Whether to probe without a known quota. A state without a reserve does not.
     probes: bool,
-    /// Whether space was short at some time since the database was opened. That would explain a failure of
-    /// the database in the background.
-    was_short: AtomicBool,
     /// Whether there is less space than `statvfs` reports.
     has_hit_quota: AtomicBool,
     /// See [`require_under_quota`](Self::require_under_quota).
@@ -104,7 +101,6 @@ impl DiskSpace {
             directory: directory.to_owned(),
             reserve: Mutex::new(Reserve::open(directory, reserve_bytes)),
             probes: reserve_bytes > 0,
-            was_short: AtomicBool::new(false),
             has_hit_quota: AtomicBool::new(false),
             required_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
@@ -113,9 +109,8 @@ impl DiskSpace {
         }
     }
 
-    /// Measures the disk, on which `least` bytes must be free for puts. With `lacks_working_space`, the
-    /// database cannot take puts whatever is free.
-    pub(crate) fn status(&self, least: u64, lacks_working_space: bool) -> io::Result<DiskStatus> {
+    /// Measures the disk, on which `least` bytes must be free for puts.
+    pub(crate) fn status(&self, least: u64) -> io::Result<DiskStatus> {
         let reserve = self.reserve();
         let free = FreeSpace::of(&self.directory)?;
         let shortage = if free.inodes < INODES_FOR_PUTS {
@@ -125,7 +120,7 @@ impl DiskSpace {
         } else if self.has_hit_quota() {
             Some(Shortage::Quota)
         } else {
-            (reserve.is_used() || lacks_working_space).then_some(Shortage::Bytes)
+            reserve.is_used().then_some(Shortage::Bytes)
         };
         self.is_full.store(shortage.is_some(), Ordering::Relaxed);
         Ok(DiskStatus {
@@ -147,16 +142,13 @@ impl DiskSpace {
 
     /// Whether there is space to write to the database. Frees a part of the reserve if necessary.
     pub(crate) fn suffices(&self) -> bool {
-        self.has(MIN_FREE_BYTES) || {
-            self.was_short.store(true, Ordering::Relaxed);
-            self.release_until(|| self.has(MIN_FREE_BYTES))
-        }
+        self.has(MIN_FREE_BYTES) || self.release_until(|| self.has(MIN_FREE_BYTES))
     }
 
-    /// Like [`suffices`](Self::suffices), but when the reserve is used up, `bytes` are enough. Deletes must
-    /// reach the database to free space.
+    /// Like [`suffices`](Self::suffices), for a write of so many bytes. When the reserve is used up, these are enough:
+    /// deletes must reach the database to free space.
     pub(crate) fn permits_writes(&self, bytes: u64) -> bool {
-        self.suffices() || self.has(bytes)
+        (self.suffices() && bytes <= MIN_FREE_BYTES) || self.claim(bytes).is_some()
     }
 
     /// Finds space to write so many bytes. Frees as much of the reserve as that takes, but only if it is
@@ -182,9 +174,9 @@ impl DiskSpace {
             && (!self.has_hit_quota() || self.can_allocate(bytes))
     }
 
-    /// Whether fjall's own compactions will find space.
-    pub(crate) fn is_ample(&self) -> bool {
-        !self.is_tight() && self.has(AMPLE_BYTES) && self.free().inodes >= INODES_FOR_PUTS
+    /// Like [`has`](Self::has), but it also finds a quota that is not known yet.
+    pub(crate) fn has_verified(&self, bytes: u64) -> bool {
+        self.has(bytes) && self.can_allocate(bytes)
     }
 
     /// Whether there is space for a chunk of another node's state. The reserve does not count: it is for the
@@ -193,21 +185,16 @@ impl DiskSpace {
         self.has(2 * MIN_FREE_BYTES)
     }
 
-    /// The inodes that are free beyond what any write needs.
-    pub(crate) fn spare_inodes(&self) -> u64 {
-        self.free().inodes.saturating_sub(MIN_FREE_INODES)
-    }
-
-    /// Looks for a quota that leaves too little space to open the database.
+    /// Looks for a quota that leaves too little space to write to the database.
     pub(crate) fn probe_for_quota(&self) {
         if self.probes {
             self.probe(MIN_FREE_BYTES);
         }
     }
 
-    /// Records whether space is short, and refills the reserve if there is enough again.
+    /// Refills the reserve if there is space for it, and probes for a quota.
     pub(crate) fn refresh(&self) {
-        let free = self.detect_shortage();
+        let free = self.free();
         let (probe_due, refill_due) = &mut *self.due.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let is_probe_due = now >= *probe_due;
@@ -236,38 +223,21 @@ impl DiskSpace {
         }
     }
 
-    /// Whether a lack of space may have caused the error, and not the disk.
-    pub(crate) fn explains(&self, error: &fjall::Error) -> bool {
-        if is_out_of_space(error) {
+    /// Whether a lack of space has caused the error, which is then recorded.
+    pub(crate) fn explains(&self, error: &quorumkv_tables::Error) -> bool {
+        let is_out_of_space = Cause::of(error) == Cause::NoSpace;
+        if is_out_of_space {
             self.record_exhausted();
-            return true;
         }
-        if !matches!(error, fjall::Error::Poisoned) {
-            return false;
-        }
-        // fjall keeps the cause to itself. What a failed flush or compaction wrote still takes its space.
-        self.detect_shortage();
-        self.probe(2 * MIN_FREE_BYTES);
-        self.was_short()
-    }
-
-    /// Whether space was short, or may have been, since the database was opened.
-    pub(crate) fn was_short(&self) -> bool {
-        self.was_short.load(Ordering::Relaxed) || self.is_tight()
+        is_out_of_space
     }
 
     /// Records that a write failed for lack of space, which a later measurement might miss.
     pub(crate) fn record_exhausted(&self) {
-        self.was_short.store(true, Ordering::Relaxed);
         let free = self.free();
         if free.bytes >= 2 * MIN_FREE_BYTES && free.inodes >= MIN_FREE_INODES {
             self.has_hit_quota.store(true, Ordering::Relaxed);
         }
-    }
-
-    /// The database was reopened.
-    pub(crate) fn forget(&self) {
-        self.was_short.store(false, Ordering::Relaxed);
     }
 
     /// The size of the reserve in bytes.
@@ -291,15 +261,6 @@ impl DiskSpace {
     /// What the file system reports; the highest numbers if that is unknown.
     fn free(&self) -> FreeSpace {
         FreeSpace::of(&self.directory).unwrap_or(FreeSpace { bytes: u64::MAX, inodes: u64::MAX })
-    }
-
-    /// Measures the disk, and records whether space is short.
-    fn detect_shortage(&self) -> FreeSpace {
-        let free = self.free();
-        if free.bytes < MIN_FREE_BYTES || free.inodes < MIN_FREE_INODES {
-            self.was_short.store(true, Ordering::Relaxed);
-        }
-        free
     }
 
     /// Records a lack of space unless so many bytes can be allocated. A disk that reports fewer is not
@@ -386,12 +347,14 @@ mod tests {
     fn a_write_that_hits_a_quota_has_puts_refused_until_a_probe_succeeds() {
         let directory = tempfile::tempdir().expect("a directory");
         let space = DiskSpace::new(directory.path(), 16 << 20);
-        let status = || space.status(0, false).expect("the disk can be measured");
-        assert!(!space.explains(&fjall::Error::Io(rustix::io::Errno::IO.into())));
-        assert!(!space.explains(&fjall::Error::Poisoned) && status().shortage.is_none());
-        assert!(space.explains(&fjall::Error::Io(rustix::io::Errno::DQUOT.into())));
+        let status = || space.status(0).expect("the disk can be measured");
+        let failure = |code: rustix::io::Errno| quorumkv_tables::Error::Io {
+            path: PathBuf::new(),
+            source: code.into(),
+        };
+        assert!(!space.explains(&failure(rustix::io::Errno::IO)) && status().shortage.is_none());
+        assert!(space.explains(&failure(rustix::io::Errno::DQUOT)));
         assert_eq!(status(), DiskStatus { free_bytes: 0, shortage: Some(Shortage::Quota) });
-        assert!(space.explains(&fjall::Error::Poisoned));
         space.refresh();
         assert_eq!(status().shortage, None);
     }

@@ -1,14 +1,14 @@
 //! Errors of the state.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_server::data_dir::is_system_entry;
+use quorumkv_tables as tables;
 use thiserror::Error;
 
 use crate::format::Malformed;
+use crate::legacy::LegacyError;
 
 /// Why the state cannot be opened.
 #[derive(Debug, Error)]
@@ -42,89 +42,78 @@ pub enum OpenStateError {
     /// The database is damaged.
     #[error("the database is damaged: {0}")]
     Content(#[from] Malformed),
-    /// The database cannot be opened: it is damaged, or its files cannot be used. After a power loss (but
-    /// never after a process crash), the cause may be a journal that was written in part and out of order.
-    #[error("cannot open the database: {0}")]
-    Database(#[source] fjall::Error),
+    /// The database is damaged, or its files cannot be used.
+    #[error(transparent)]
+    Database(#[from] tables::Error),
+    /// The same for the database of an earlier release.
+    #[error("cannot read the database of the earlier release: {0}")]
+    Legacy(#[source] LegacyError),
+    /// The state of an earlier release is unchanged, because the disk has no space for a converted copy.
+    #[error(
+        "converting the state of an earlier release needs about {mib} MiB of free space, and nothing was changed. \
+         Free or add space and start again, or run the earlier release meanwhile",
+        mib = needed.div_ceil(1 << 20)
+    )]
+    NoSpaceToConvert {
+        /// The estimated size of the copy in bytes.
+        needed: u64,
+    },
 }
 
 impl OpenStateError {
-    /// Whether the disk had no space for the writes that opening takes.
+    pub(crate) fn io(path: &Path, source: io::Error) -> Self {
+        match source.kind() {
+            io::ErrorKind::WouldBlock => Self::Locked,
+            _ => Self::Io { path: path.to_owned(), source },
+        }
+    }
+
+    /// Whether a write that opening takes has failed for lack of space.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         match self {
             Self::Io { source, .. } => quorumkv_wal::is_out_of_space(source),
-            Self::Database(error) => is_out_of_space(error),
-            Self::Locked | Self::Damaged { .. } | Self::Format { .. } | Self::Content(_) => false,
+            Self::Database(error) => Cause::of(error) == Cause::NoSpace,
+            Self::Legacy(error) => error.is_out_of_space(),
+            Self::Locked
+            | Self::Damaged { .. }
+            | Self::Format { .. }
+            | Self::Content(_)
+            | Self::NoSpaceToConvert { .. } => false,
         }
     }
 
-    /// Whether the data in this directory is damaged, or a part of it lost.
-    ///
-    /// Opening a database writes to it, and the error does not tell whether a write failed. If every file can
-    /// be read, nothing is lost. A failed write or sync is no loss either, and may happen to all nodes at
-    /// once.
+    /// Whether the data in this directory is damaged, or a part of it lost. A failed write or sync is no loss, and may
+    /// happen to all nodes at once.
     #[must_use]
     pub fn is_damage(&self, directory: &Path) -> bool {
         match self {
             Self::Damaged { .. } | Self::Content(_) => true,
-            Self::Database(error) => is_damage(error) && !(is_io_error(error) && is_readable(directory)),
-            Self::Locked | Self::Io { .. } | Self::Format { .. } => false,
+            Self::Database(error) => Cause::of(error) == Cause::Damage,
+            Self::Legacy(error) => error.is_damage(directory),
+            Self::Locked | Self::Io { .. } | Self::Format { .. } | Self::NoSpaceToConvert { .. } => false,
         }
     }
 }
 
-/// Whether an operation of the database failed for lack of space.
-pub(crate) fn is_out_of_space(error: &fjall::Error) -> bool {
-    match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => {
-            quorumkv_wal::is_out_of_space(error)
-        }
-        _ => false,
-    }
-}
-
-/// Whether the medium has refused to read, to write or to sync.
-fn is_io_error(error: &fjall::Error) -> bool {
-    match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => is_refused(error),
-        _ => false,
-    }
-}
-
-/// Whether all files in a directory and below it can be read completely.
-fn is_readable(directory: &Path) -> bool {
-    let read = |path: &Path| -> io::Result<bool> {
-        if path.file_name().is_some_and(is_system_entry) {
-            return Ok(true);
-        }
-        if path.is_dir() {
-            return Ok(is_readable(path));
-        }
-        io::copy(&mut File::open(path)?, &mut io::sink()).map(|_| true)
-    };
-    let Ok(entries) = fs::read_dir(directory) else { return false };
-    entries.into_iter().all(|entry| entry.and_then(|entry| read(&entry.path())).unwrap_or(false))
-}
-
-impl From<fjall::Error> for OpenStateError {
-    fn from(error: fjall::Error) -> Self {
+impl From<ApplyError> for OpenStateError {
+    fn from(error: ApplyError) -> Self {
         match error {
-            fjall::Error::Locked => Self::Locked,
-            other => Self::Database(other),
+            ApplyError::Database(error) => error.into(),
+            ApplyError::Content(error) => error.into(),
         }
     }
 }
 
-/// The storage failed while entries were applied. No more entries can be applied to this state.
+/// The storage failed while it was written. No more entries can be applied to this state.
 #[derive(Debug, Error)]
 pub enum ApplyError {
     /// The database failed.
-    #[error("cannot store applied entries: {0}")]
-    Database(#[from] fjall::Error),
-    /// The database had no space, and could not be reopened when there was some.
-    #[error("cannot reopen the state after the disk was full: {0}")]
-    Reopen(#[from] OpenStateError),
+    #[error("cannot write the state: {0}")]
+    Database(#[from] tables::Error),
+    /// A row is malformed.
+    #[error("the state is damaged: {0}")]
+    Content(#[from] Malformed),
 }
 
 /// Why the applied entries were not made durable.
@@ -133,12 +122,9 @@ pub enum PersistError {
     /// The disk has no space. Nothing is lost, and it can be retried.
     #[error("the disk has no space for the state")]
     NoSpace,
-    /// The entries could not be stored. No more entries can be applied to this state.
+    /// A write or a sync failed. No more entries can be applied to this state.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The sync failed. No more entries can be applied to this state.
-    #[error("cannot sync the state: {0}")]
-    Sync(#[from] fjall::Error),
 }
 
 /// Why the state cannot be read.
@@ -146,7 +132,7 @@ pub enum PersistError {
 pub enum ReadError {
     /// The storage failed, or a checksum in it did not match.
     #[error("cannot read the state: {0}")]
-    Database(#[from] fjall::Error),
+    Database(#[from] tables::Error),
     /// The content is malformed.
     #[error("the state is damaged: {0}")]
     Content(#[from] Malformed),
@@ -163,9 +149,8 @@ impl ReadError {
     #[must_use]
     pub fn cause(&self) -> Cause {
         match self {
-            Self::Database(error) if is_damage(error) => Cause::Damage,
+            Self::Database(error) => Cause::of(error),
             Self::Content(_) => Cause::Damage,
-            Self::Database(_) => Cause::Disk,
             Self::Move(error) => error.cause(),
             Self::NoSpace => Cause::NoSpace,
         }
@@ -175,15 +160,6 @@ impl ReadError {
     #[must_use]
     pub fn is_damage(&self) -> bool {
         self.cause() == Cause::Damage
-    }
-
-    /// The error of a write that needed this read. It has the same [cause](Cause).
-    pub(crate) fn into_write_error(self) -> fjall::Error {
-        match self {
-            damage if damage.is_damage() => io::Error::new(io::ErrorKind::InvalidData, damage).into(),
-            Self::Database(error) => error,
-            other => io::Error::other(other).into(),
-        }
     }
 
     /// Whether a write has failed, so that the process must exit.
@@ -198,8 +174,6 @@ impl ReadError {
 pub enum Cause {
     /// The state is damaged.
     Damage,
-    /// An earlier operation in the background had failed, which was not reported then.
-    Earlier,
     /// The disk has no space. Nothing is lost.
     NoSpace,
     /// The disk has failed. It is unknown which of the last writes it has, so the process must exit.
@@ -207,13 +181,11 @@ pub enum Cause {
 }
 
 impl Cause {
-    fn of(error: &fjall::Error) -> Self {
+    pub(crate) fn of(error: &tables::Error) -> Self {
         match error {
-            // A large value that was to be copied, or a row that was to be replaced, is corrupt.
-            fjall::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => Self::Damage,
-            fjall::Error::Storage(error) if is_content(error) => Self::Damage,
-            fjall::Error::Poisoned => Self::Earlier,
-            _ => Self::Disk,
+            tables::Error::Damaged { .. } => Self::Damage,
+            tables::Error::Io { source, .. } if quorumkv_wal::is_out_of_space(source) => Self::NoSpace,
+            tables::Error::Io { .. } | tables::Error::WouldBlock => Self::Disk,
         }
     }
 }
@@ -224,7 +196,7 @@ impl ApplyError {
     pub fn cause(&self) -> Cause {
         match self {
             Self::Database(error) => Cause::of(error),
-            Self::Reopen(_) => Cause::Disk,
+            Self::Content(_) => Cause::Damage,
         }
     }
 }
@@ -236,40 +208,8 @@ impl PersistError {
         match self {
             Self::NoSpace => Cause::NoSpace,
             Self::Apply(error) => error.cause(),
-            Self::Sync(error) => Cause::of(error),
         }
     }
-}
-
-/// Whether the disk returned other data than was written, or could not return it. Data of another version of
-/// fjall, and files that a person has removed, do not count, because all nodes could have them at once.
-fn is_damage(error: &fjall::Error) -> bool {
-    match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => is_medium_error(error),
-        fjall::Error::Storage(error) => is_content(error),
-        _ => false,
-    }
-}
-
-/// Whether the content of a table is corrupt.
-const fn is_content(error: &fjall::LsmError) -> bool {
-    matches!(
-        error,
-        fjall::LsmError::ChecksumMismatch { .. }
-            | fjall::LsmError::Decompress(_)
-            | fjall::LsmError::InvalidTag(_)
-            | fjall::LsmError::InvalidTrailer
-            | fjall::LsmError::InvalidHeader(_)
-    )
-}
-
-/// Whether the medium could not return what was written to it.
-pub(crate) fn is_medium_error(error: &io::Error) -> bool {
-    is_refused(error) || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData)
-}
-
-fn is_refused(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 /// Why a chunk of a snapshot cannot be made.
@@ -291,12 +231,6 @@ impl ChunkError {
             Self::Cursor => false,
             Self::Read(error) => error.is_damage(),
         }
-    }
-}
-
-impl From<fjall::Error> for ChunkError {
-    fn from(error: fjall::Error) -> Self {
-        Self::Read(error.into())
     }
 }
 
@@ -327,7 +261,7 @@ pub enum RestoreError {
     NoSpace,
     /// The storage failed.
     #[error("cannot store the snapshot: {0}")]
-    Database(#[from] fjall::Error),
+    Database(#[from] tables::Error),
 }
 
 /// Why a restored snapshot did not replace the state.
@@ -345,9 +279,9 @@ pub enum InstallError {
         applied: Version,
     },
     /// The snapshot could not be stored. The state is unchanged.
-    #[error("cannot store the snapshot")]
-    Database(#[from] fjall::Error),
+    #[error("cannot store the snapshot: {0}")]
+    Database(#[from] ApplyError),
     /// It is unknown which of the two will be the state after a restart. The process must exit.
-    #[error("cannot switch to the snapshot")]
+    #[error("cannot switch to the snapshot: {0}")]
     Switch(#[source] io::Error),
 }

@@ -3,10 +3,10 @@
 //! It follows from the history from the compaction mark on, which all nodes have, also after a snapshot from an older
 //! release. So it needs no row of its own.
 
-use fjall::Readable;
 use quorumkv_protocol::Version;
+use quorumkv_tables::{Direction, successor};
 
-use crate::format::ChangeId;
+use crate::format::{CHANGES, ChangeId};
 use crate::store::Store;
 use crate::{ReadError, State};
 
@@ -50,10 +50,11 @@ impl Store {
         if from > upto {
             return Ok(Version::ZERO);
         }
-        let ids = ChangeId::first_of(from).encode()..=ChangeId { version: upto, position: u32::MAX }.encode();
-        let Some(row) = self.checkpoint().snapshot.range(self.changes(), ids).next_back() else {
-            return Ok(Version::ZERO);
-        };
-        Ok(ChangeId::decode(&row.key()?)?.version)
+        let end = successor(&ChangeId { version: upto, position: u32::MAX }.to_bytes());
+        let snapshot = self.database().snapshot();
+        let mut rows =
+            snapshot.scan(CHANGES, (ChangeId::first_of(from).encode(), Some(end)), Direction::Descending);
+        let Some((id, _)) = rows.next_row()? else { return Ok(Version::ZERO) };
+        Ok(ChangeId::decode(id)?.version)
     }
 }

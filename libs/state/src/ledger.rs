@@ -1,7 +1,6 @@
 //! Tracks the size of the history by version, so that it can be compacted to a size without being read.
 
 use bytes::BufMut;
-use fjall::Slice;
 use quorumkv_protocol::Version;
 
 use crate::format::{Malformed, take};
@@ -51,13 +50,15 @@ impl Ledger {
         }
     }
 
-    /// Forgets the changes before a compaction mark.
-    pub(crate) fn compact(&mut self, mark: Version) {
+    /// Forgets the changes before a compaction mark, and returns their bytes.
+    pub(crate) fn compact(&mut self, mark: Version) -> u64 {
+        let before = self.total;
         self.buckets.retain(|bucket| bucket.last >= mark);
         if let Some(bucket) = self.buckets.first_mut() {
             *bucket = Bucket { first: bucket.first.max(mark), bytes: bucket.bytes_from(mark), ..*bucket };
         }
         self.total = self.bytes_from(mark);
+        before - self.total
     }
 
     /// The bytes of the changes from a version on.
@@ -75,12 +76,12 @@ impl Ledger {
         exceeding.map_or(mark, |bucket| bucket.last.next())
     }
 
-    pub(crate) fn encode(&self) -> Slice {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut value = Vec::new();
         for Bucket { first, last, bytes } in &self.buckets {
             [first.get(), last.get(), *bytes].into_iter().for_each(|number| value.put_u64(number));
         }
-        value.into()
+        value
     }
 
     pub(crate) fn decode(mut value: &[u8]) -> Result<Self, Malformed> {

@@ -1,22 +1,20 @@
 //! The applied state of a replica: every committed entry up to some version, and nothing else
 //! (docs/design/storage.md).
 //!
-//! The state is in [fjall], so that the data may exceed memory. Only the latest entries are gathered in
+//! The state is in a [database](quorumkv_tables), so that the data may exceed memory. Only the latest entries are gathered in
 //! memory (`recent`), a few megabytes. They go into the database in one atomic batch: the keys, the results
-//! of requests, the configuration, and the id of the last applied entry. Nothing is synced while entries are
-//! applied. After a crash, the database has the state after *some* earlier entry, and the log replays the
+//! of requests, the configuration, and the id of the last applied entry. Only a checkpoint makes them
+//! durable. After a crash, the database has the state after *some* earlier entry, and the log replays the
 //! rest. [`State::persist`] says up to where the log is no longer needed for that.
 //!
 //! ```text
 //! <dir>/CURRENT      which database is the state; replaced atomically
-//! <dir>/state-<n>/   a fjall database with these keyspaces:
-//!     data           user's key → record, or a pointer to its value
+//! <dir>/state-<n>/   a database with a value log and these keyspaces:
+//!     data           user's key → its metadata, and the address of its value
 //!     past           user's key, version that replaced it → the same, while history is on
 //!     changes        version, index of the effect → user's key, while history is on
 //!     attached       lease, user's key
-//!     places         pointer to a large value → user's key
-//!     meta           last applied entry, configuration, settings, leases, users, results of requests
-//! <dir>/state-<n>/values/   files of large values
+//!     meta           configuration, settings, leases, users, results of requests
 //! <dir>/reserve*     space and inodes that are released on a full disk
 //! <dir>/state-<n>.damaged   exists if damage was found in the database, which must then be replaced
 //! ```
@@ -27,24 +25,20 @@
 mod access;
 mod background;
 mod batch;
-mod compaction;
 mod disk_space;
 mod error;
-mod fjall_journal;
-mod foreign_files;
+mod flush;
 mod format;
-mod garbage;
 mod last_change;
 mod leases;
 mod ledger;
-mod live;
+mod legacy;
+mod load;
 mod lookup;
 mod maintenance;
 mod options;
-mod prune;
 mod recent;
 mod reclaim;
-mod reopen;
 mod reserve;
 mod restore;
 mod row_cache;
@@ -53,12 +47,7 @@ mod skip;
 mod snapshot;
 mod state_dir;
 mod store;
-mod tombstone_ranges;
-mod tombstone_search;
-mod value_gc;
-mod values;
 mod view;
-mod worker;
 
 #[cfg(test)]
 mod tests;
@@ -66,8 +55,7 @@ mod tests;
 use std::borrow::Borrow;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -75,19 +63,19 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
+use quorumkv_tables::{FileSystem, OsFileSystem};
 
 pub use quorumkv_replica::Record;
 
-pub use background::BackgroundThreads;
+pub use background::ReserveThread;
 pub use disk_space::{DiskStatus, Shortage};
 pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
+pub use legacy::LegacyError;
 pub use lookup::Pin;
-pub use options::{Options, max_open_tables};
-pub use prune::Pruner;
+pub use options::{FILE_BYTES, Options, max_open_tables};
 pub use recent::Fill;
-pub use reclaim::Reclaimer;
 pub use restore::{Progress, Staging};
 pub use row_cache::Need;
 pub use scrub::{Scrub, Scrubbed};
@@ -96,11 +84,11 @@ pub use view::{HistoryError, Page, Values, View};
 
 use access::AppliedAccess;
 use disk_space::DiskSpace;
+use load::Loader;
 use state_dir::StateDir;
 use store::Store;
-use worker::Mode;
 
-/// The longest key in bytes, because fjall keeps the length in 16 bits. The shortest key has one byte.
+/// The longest key in bytes, because a snapshot has the length in 16 bits. The shortest key has one byte.
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
 
 /// The maximum number of sealed batches in the write buffer. Every read searches all of them.
@@ -128,51 +116,58 @@ struct Shared {
     /// Held while entries are applied or a snapshot is installed.
     writer: Mutex<()>,
     /// Replaced as a whole when a snapshot is installed. Readers continue with the one that they began with.
-    /// It is `None` only while the database is reopened, and the write lock is held during that time.
-    store: RwLock<Option<Arc<Store>>>,
-    /// The database in which a snapshot is being stored.
-    staged: Mutex<Weak<Store>>,
+    store: RwLock<Arc<Store>>,
     space: DiskSpace,
-    /// When the database was reopened.
-    reopened: Mutex<Option<Instant>>,
-    /// Whether it has to be reopened, but others still read from it.
-    is_reopen_pending: AtomicBool,
     /// See [`State::needs_log_space`].
     needs_log_space: AtomicBool,
-    /// Whether the last move of entries into the database found no space to begin.
+    /// Whether the last move of entries into the database found no space.
     is_move_blocked: AtomicBool,
     /// Whether the settings may differ from the default. Until then, reading them takes no lock.
     has_settings: AtomicBool,
     access: AppliedAccess,
     /// The number of the next database.
     next_number: AtomicU64,
-    /// The number of single keys that were read since the [`Reclaimer`] last looked.
-    lookups: AtomicU64,
     /// See [`State::take_blocking_reads`].
     blocking_reads: AtomicU64,
 }
 
 impl State {
     /// Opens the state in `dir`, which is created if necessary, and removes the rest of an interrupted
-    /// restore.
+    /// restore. The state of an earlier release is converted first.
     ///
     /// # Errors
     /// See [`OpenStateError`]. Damage is never repaired here. To repair it, remove the directory, and have
     /// the node restored.
     pub fn open(dir: &Path, options: Options) -> Result<Self, OpenStateError> {
-        let state_dir = StateDir::open(dir)?;
+        Self::open_on(Arc::new(OsFileSystem), dir, options)
+    }
+
+    /// Whether [`open`](Self::open) would convert the state in `dir`, after which earlier releases refuse it.
+    #[must_use]
+    pub fn needs_conversion(dir: &Path) -> bool {
+        state_dir::is_legacy(dir)
+    }
+
+    fn open_on(files: Arc<dyn FileSystem>, dir: &Path, options: Options) -> Result<Self, OpenStateError> {
+        let state_dir = StateDir::open(files, dir)?;
         let is_persistent = !dir.starts_with(MEMORY);
         let space = DiskSpace::new(dir, if is_persistent { options.reserve_bytes } else { 0 });
-        // Opening the state writes to it. With too little space, that may fail.
-        space.probe_for_quota();
-        space.suffices();
-        let number = match state_dir.current()? {
-            Some(number) => number,
-            None => create_first(&state_dir, options)?,
+        let make_room = || {
+            space.probe_for_quota();
+            space.suffices();
         };
-        let store = Store::open(state_dir.database(number), options, Mode::for_opening(&space))?;
-        let store = store.with_worker_if_possible(options, &space)?;
+        let number = match state_dir.current()? {
+            Some((format::VERSION, number)) => number,
+            Some((_, number)) => legacy::convert(&state_dir, number, options, &space)?,
+            None => {
+                make_room();
+                create_first(&state_dir, options)?
+            }
+        };
+        let store = Store::open(state_dir.database(number), options)?;
         state_dir.remove_all_but(Some(number))?;
+        // The log is opened next, which writes to it.
+        make_room();
         let has_settings = AtomicBool::new(store.settings() != ClusterSettings::default());
         Ok(Self {
             shared: Arc::new(Shared {
@@ -180,16 +175,12 @@ impl State {
                 options,
                 writer: Mutex::new(()),
                 access: AppliedAccess::new(store.take_access()),
-                store: RwLock::new(Some(Arc::new(store))),
+                store: RwLock::new(Arc::new(store)),
                 space,
-                staged: Mutex::default(),
-                reopened: Mutex::new(None),
-                is_reopen_pending: AtomicBool::new(false),
                 needs_log_space: AtomicBool::new(false),
                 is_move_blocked: AtomicBool::new(false),
                 has_settings,
                 next_number: AtomicU64::new(number + 1),
-                lookups: AtomicU64::new(0),
                 blocking_reads: AtomicU64::new(0),
             }),
         })
@@ -201,7 +192,7 @@ impl State {
     /// # Errors
     /// The directory cannot be written.
     pub fn forget(dir: &Path) -> Result<(), OpenStateError> {
-        StateDir::open(dir)?.forget_current()
+        StateDir::open(Arc::new(OsFileSystem), dir)?.forget_current()
     }
 
     /// The last applied entry. Later reads see it and all entries before it, and possibly later ones.
@@ -265,10 +256,12 @@ impl State {
     /// # Errors
     /// As for [`apply`](Self::apply).
     pub fn move_upto(&self, upto: Version) -> Result<bool, ApplyError> {
-        Ok(self.shared.move_upto(upto)? && self.shared.recover()? && self.shared.clean()?)
+        self.shared.move_upto(upto)?;
+        self.shared.clean()
     }
 
-    /// Frees some of the space that replaced values take. Returns whether there is more to do.
+    /// Does some of the merging and cleaning that is due, and a checkpoint if that pays.
+    /// Returns whether there is more to do.
     ///
     /// # Errors
     /// As for [`apply`](Self::apply).
@@ -386,7 +379,11 @@ impl State {
     /// # Errors
     /// As for [`persist`](Self::persist).
     pub fn persist_upto(&self, upto: Version) -> Result<(), PersistError> {
-        if self.shared.persist(upto)? { Ok(()) } else { Err(PersistError::NoSpace) }
+        if self.shared.move_upto(upto)? {
+            self.persist_stored().map(drop)
+        } else {
+            Err(PersistError::NoSpace)
+        }
     }
 
     /// Like [`persist`](Self::persist), for a disk without space for the entries that are only in memory. Makes
@@ -395,7 +392,7 @@ impl State {
     /// # Errors
     /// As for [`persist`](Self::persist).
     pub fn persist_stored(&self) -> Result<EntryId, PersistError> {
-        self.shared.persist_stored()?.ok_or(PersistError::NoSpace)
+        self.shared.checkpoint(&self.store())?.ok_or(PersistError::NoSpace)
     }
 
     /// The number of the current database. Each installed snapshot has a new one.
@@ -404,9 +401,9 @@ impl State {
         self.store().directory().number()
     }
 
-    /// Moves the applied entries as if there had been space a moment ago, so that a test can fail the database.
+    /// Moves the applied entries as if there had been space a moment ago, so that a test can fail a write.
     #[doc(hidden)]
-    pub fn move_ignoring_space(&self) -> fjall::Result<()> {
+    pub fn move_ignoring_space(&self) -> Result<(), ApplyError> {
         self.store().move_upto(self.applied().version)
     }
 
@@ -425,8 +422,7 @@ impl State {
 
 impl Shared {
     fn store(&self) -> Arc<Store> {
-        let store = self.store.read().unwrap_or_else(PoisonError::into_inner);
-        store.clone().expect("the process ends if a database cannot be opened anew")
+        Arc::clone(&self.store.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Applies entries in memory. The caller holds the writer's lock.
@@ -459,7 +455,7 @@ impl Shared {
 fn create_first(state_dir: &StateDir, options: Options) -> Result<u64, OpenStateError> {
     const FIRST: u64 = 1;
     state_dir.remove_all_but(None)?;
-    Store::create(state_dir.database(FIRST), options)?.seal(EntryId::ZERO)?;
+    Loader::new(Store::create(state_dir.database(FIRST), options)?, EntryId::ZERO).seal()?;
     state_dir.set_current(FIRST)?;
     Ok(FIRST)
 }

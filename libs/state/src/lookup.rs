@@ -38,7 +38,7 @@ impl State {
         Ok(self.row(key, Need::Value)?.0.record)
     }
 
-    /// The checksum of the key's value, if the entry `id` wrote it. That mostly needs no value file.
+    /// The checksum of the key's value, if the entry `id` wrote it. That does not read the value log.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -48,7 +48,7 @@ impl State {
     }
 
     /// One key, and the applied version at which it is so. Unless values are projected, its value is empty, and
-    /// no value file is read.
+    /// the value log is not read.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -65,7 +65,7 @@ impl State {
         Ok((item, applied))
     }
 
-    /// Whether the key can be read now without the database.
+    /// Whether the key can be read now without a wait for the disk.
     #[must_use]
     pub fn is_resident(&self, key: &[u8], need: Need) -> bool {
         self.store().resident(key, need).is_some()
@@ -100,7 +100,6 @@ impl State {
 
     fn row(&self, key: &[u8], need: Need) -> Result<(Row, Version), ReadError> {
         let store = self.store();
-        self.shared.lookups.fetch_add(1, Ordering::Relaxed);
         store.resident(key, need).map_or_else(
             || {
                 self.shared.blocking_reads.fetch_add(1, Ordering::Relaxed);

@@ -1,21 +1,13 @@
 //! The state's interface for maintenance: disk space and damage.
 
-use std::sync::PoisonError;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::worker::Mode;
-use crate::{DiskStatus, ReadError, Scrub, Scrubbed, Shared, State};
+use crate::{DiskStatus, Scrub, Scrubbed, Shared, State};
 
 impl State {
-    /// Refills the reserve, and unblocks the database if it ran out of space.
+    /// Refills the reserve, and probes for a quota.
     pub fn maintain_disk_space(&self) {
-        let Shared { space, staged, .. } = &*self.shared;
-        space.refresh();
-        self.store().unblock(space);
-        let staged = staged.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
-        if let Some(staged) = staged {
-            staged.unblock(space);
-        }
+        self.shared.space.refresh();
     }
 
     /// Measures the disk, on which `least` bytes must be free for puts. The reserve counts as free, but it
@@ -27,7 +19,7 @@ impl State {
         let store = self.store();
         // A quota may be too small ever to leave `least` free. Deletes must make puts possible anyway.
         self.shared.space.require_under_quota(if store.has_deleted() { 0 } else { least });
-        self.shared.space.status(least, store.worker().mode() == Mode::Manual)
+        self.shared.space.status(least)
     }
 
     /// Another writer on this disk has run out of space. It gets a part of the reserve.
@@ -41,8 +33,8 @@ impl State {
     #[must_use]
     pub fn needs_log_space(&self) -> bool {
         let Shared { needs_log_space, is_move_blocked, space, .. } = &*self.shared;
-        let is_blocked = || is_move_blocked.load(Ordering::Relaxed) || self.store().value_gc().lacks_space();
-        needs_log_space.load(Ordering::Relaxed) || (space.is_full() && is_blocked())
+        space.is_full()
+            && (needs_log_space.load(Ordering::Relaxed) || is_move_blocked.load(Ordering::Relaxed))
     }
 
     /// The size of the state on disk in bytes. It includes databases that are about to be removed, but not
@@ -52,21 +44,6 @@ impl State {
     /// The directory cannot be read.
     pub fn disk_bytes(&self) -> std::io::Result<u64> {
         Ok(self.shared.state_dir.disk_bytes()?.saturating_sub(self.shared.space.held()))
-    }
-
-    /// Looks for ranges in which all keys were deleted, if there may be new ones, so that scans skip them.
-    /// Blocks for as long as a scan would that had to walk through them, or until `stop` is set.
-    ///
-    /// # Errors
-    /// See [`ReadError`]. An error does no harm, except that scans remain slow.
-    pub fn find_tombstone_ranges(&self, stop: &AtomicBool) -> Result<(), ReadError> {
-        self.store().search(stop)
-    }
-
-    /// Whether the database has to be reopened, and is waiting for long-lived views to be dropped.
-    #[must_use]
-    pub fn is_reopen_pending(&self) -> bool {
-        self.shared.is_reopen_pending.load(Ordering::Relaxed)
     }
 
     /// Records durably that the state in this database is damaged. This does not affect other databases.

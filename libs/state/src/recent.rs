@@ -18,7 +18,6 @@ use quorumkv_replica::requests::{Requests, Row};
 
 use crate::Record;
 use crate::batch::Batch;
-use crate::store::Tracking;
 
 /// The entries since the last move into the database, and those that are being moved.
 #[derive(Debug)]
@@ -30,16 +29,14 @@ pub(crate) struct Recent {
     read_at: AtomicU64,
     /// The batches that take no more entries, oldest first. They stay visible here until the database has them.
     sealed: VecDeque<Sealed>,
-    /// Whether the first of them is being moved.
-    is_moving: bool,
     /// How many times the database has changed.
     moves: u64,
     /// While history is on, this node has all changes from this version on. Some may be compacted.
     complete_from: Version,
 }
 
-/// A batch that takes no more entries, and what its move has to maintain.
-pub(crate) type Sealed = (Arc<Batch>, Tracking);
+/// A batch that takes no more entries, and the first version whose changes are kept if history is on.
+pub(crate) type Sealed = (Arc<Batch>, Option<Version>);
 
 /// How much the write buffer holds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -63,10 +60,6 @@ impl BatchHandle {
     }
 }
 
-/// The database did not accept the last batch.
-#[derive(Debug)]
-pub(crate) struct MoveFailed;
-
 impl Recent {
     /// An empty buffer that follows this entry.
     pub(crate) fn after(applied: EntryId, settings: ClusterSettings) -> Self {
@@ -75,7 +68,6 @@ impl Recent {
             handle: BatchHandle::default(),
             read_at: AtomicU64::new(0),
             sealed: VecDeque::new(),
-            is_moving: false,
             moves: 0,
             complete_from: settings.compacted,
         }
@@ -162,44 +154,38 @@ impl Recent {
 
     /// Ends the open batch, unless it is empty. `results` are those of its entries. The next one keeps its keys
     /// sorted if it `is_ordered`.
-    pub(crate) fn seal(&mut self, results: Vec<Row>, has_leases: bool, is_ordered: bool) {
+    pub(crate) fn seal(&mut self, results: Vec<Row>, is_ordered: bool) {
         if !self.open.is_empty() {
             let next = self.open.successor(is_ordered);
             self.open.results = results;
-            let batch = Arc::new(std::mem::replace(&mut self.open, next));
-            std::mem::take(&mut self.handle).0.get_or_init(|| Arc::clone(&batch));
-            self.sealed.push_back((batch, Tracking { history_from: self.complete_from(), has_leases }));
+            let batch = self.replace_open(next);
+            self.sealed.push_back((batch, self.complete_from()));
         }
     }
 
-    /// Returns the sealed batch to move now, if there is one. `Err` if the last move has failed.
-    pub(crate) fn begin_move(&mut self) -> Result<Option<Sealed>, MoveFailed> {
-        if self.is_moving {
-            return Err(MoveFailed);
-        }
-        self.is_moving = !self.sealed.is_empty();
-        Ok(self.sealed.front().cloned())
+    /// Leaves the open batch to its readers.
+    fn replace_open(&mut self, next: Batch) -> Arc<Batch> {
+        let batch = Arc::new(std::mem::replace(&mut self.open, next));
+        std::mem::take(&mut self.handle).0.get_or_init(|| Arc::clone(&batch));
+        batch
     }
 
-    /// The database and the row cache have the batch.
+    /// The oldest sealed batch.
+    pub(crate) fn next_to_move(&self) -> Option<Sealed> {
+        self.sealed.front().cloned()
+    }
+
+    /// The database and the row cache have that batch.
     pub(crate) fn moved(&mut self) {
         self.sealed.pop_front();
-        self.is_moving = false;
         self.moves += 1;
     }
 
-    /// Takes back the batches that a failed move has left, after the database was reopened with the state after
-    /// the entry `applied`. `None` if that does not fit the entries in memory.
-    pub(crate) fn after_failure(mut self, applied: EntryId) -> Option<Self> {
-        if std::mem::take(&mut self.is_moving) {
-            while let Some((batch, _)) = self.sealed.pop_back() {
-                if batch.applied != applied {
-                    self.open = Arc::unwrap_or_clone(batch).followed_by(self.open);
-                }
-            }
+    /// Joins all batches after a failed move, so that deletes can cancel the puts for which there is no space.
+    pub(crate) fn unseal(&mut self) {
+        while let Some((batch, _)) = self.sealed.pop_back() {
+            self.replace_open(Arc::unwrap_or_clone(batch).followed_by(&self.open));
         }
-        self.moves += 1;
-        (self.oldest().before == applied).then_some(self)
     }
 
     /// How many times the database has changed. A row that was read from it is up to date as long as this

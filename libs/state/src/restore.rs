@@ -1,6 +1,5 @@
 //! Restores the state from another node. The snapshot is stored beside the state, and then replaces it.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
@@ -8,8 +7,9 @@ use quorumkv_protocol::EntryId;
 use quorumkv_protocol::access::Row;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
-use crate::error::{InstallError, RestoreError};
+use crate::error::{ApplyError, InstallError, RestoreError};
 use crate::format::{self, Malformed, MetaRow};
+use crate::load::Loader;
 use crate::snapshot::{self, StoredRow, Table};
 use crate::store::Store;
 use crate::{Record, Shared, State};
@@ -17,8 +17,8 @@ use crate::{Record, Shared, State};
 /// A snapshot that is being received. If this is dropped before it is installed, nothing remains.
 #[derive(Debug)]
 pub struct Staging {
+    loader: Loader,
     shared: Arc<Shared>,
-    store: Arc<Store>,
     identity: EntryId,
     /// The cursor of the next chunk; `None` after the last one.
     next: Option<Bytes>,
@@ -56,9 +56,9 @@ impl Staging {
         }
         let directory = shared.state_dir.database(shared.next_database());
         directory.remove_on_drop(true);
-        let store = Arc::new(Store::create(directory, shared.options)?);
-        *shared.staged.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&store);
-        Ok(Self { shared, store, identity, next: Some(Bytes::new()) })
+        let store =
+            Store::create(directory, shared.options).map_err(|error| shared.restore_error(error.into()))?;
+        Ok(Self { loader: Loader::new(store, identity), shared, identity, next: Some(Bytes::new()) })
     }
 
     /// The last entry that the snapshot covers.
@@ -94,6 +94,10 @@ impl Staging {
             return Err(Malformed("a cursor that does not advance").into());
         }
         self.store_rows(snapshot::decode(data.clone(), self.identity)?)?;
+        if next.is_none() {
+            // Here, a lack of space only restarts the transfer.
+            self.loader.seal().map_err(|error| self.shared.restore_error(error))?;
+        }
         self.next.clone_from(next);
         Ok(if next.is_some() { Progress::Continues } else { Progress::Complete })
     }
@@ -114,8 +118,8 @@ impl Staging {
     /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
     pub fn load_access(&mut self, rows: Vec<Row>) -> Result<(), RestoreError> {
         let stored = |row: Row| StoredRow {
-            key: Bytes::copy_from_slice(&format::access_key(&row.record.key())),
-            value: Bytes::copy_from_slice(&format::access_value(&row)),
+            key: format::access_key(&row.record.key()),
+            value: format::access_value(&row),
             table: Table::Meta(MetaRow::Access(Box::new(row))),
         };
         self.store_rows(rows.into_iter().map(stored).collect())
@@ -125,7 +129,8 @@ impl Staging {
     ///
     /// # Errors
     /// See [`InstallError`].
-    pub fn install_loaded(self) -> Result<(), InstallError> {
+    pub fn install_loaded(mut self) -> Result<(), InstallError> {
+        self.loader.seal()?;
         Self { next: None, ..self }.install()
     }
 
@@ -138,21 +143,18 @@ impl Staging {
         self.install_in_steps(|_| ())
     }
 
-    fn store_rows(&self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
+    fn store_rows(&mut self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
         if !self.shared.space.permits_restore() {
             return Err(RestoreError::NoSpace);
         }
-        match self.store.restore(rows) {
-            Err(RestoreError::Database(error)) if self.shared.space.explains(&error) => {
-                Err(RestoreError::NoSpace)
-            }
-            restored => restored,
-        }
+        let added = rows.into_iter().try_for_each(|row| self.loader.add(row).map(drop));
+        added.map_err(|error| self.shared.restore_error(error))
     }
 
     /// Calls `after` at each point where a crash would leave something different.
     pub(crate) fn install_in_steps(self, mut after: impl FnMut(Step)) -> Result<(), InstallError> {
-        let Self { shared, store, identity, next } = self;
+        let Self { shared, loader, identity, next } = self;
+        let store = Arc::new(loader.into_store());
         if next.is_some() {
             return Err(InstallError::Incomplete);
         }
@@ -163,7 +165,6 @@ impl Staging {
         }
         // Only little is written here, so the reserve is enough.
         shared.space.suffices();
-        store.seal(identity)?;
         after(Step::Sealed);
         shared.state_dir.prepare_current(store.directory().number()).map_err(InstallError::Switch)?;
         after(Step::Prepared);
@@ -173,15 +174,22 @@ impl Staging {
         after(Step::Switched);
         shared.adopt_settings_and_users(&store);
         let mut current = shared.store.write().unwrap_or_else(PoisonError::into_inner);
-        let old = current.replace(store);
+        let old = std::mem::replace(&mut *current, store);
         drop(current);
-        shared.is_reopen_pending.store(false, Ordering::Relaxed);
-        if let Some(old) = &old {
-            old.directory().remove_on_drop(true);
-        }
+        old.directory().remove_on_drop(true);
         drop(old);
         after(Step::Removed);
         drop(writer);
         Ok(())
+    }
+}
+
+impl Shared {
+    fn restore_error(&self, error: ApplyError) -> RestoreError {
+        match error {
+            ApplyError::Database(error) if self.space.explains(&error) => RestoreError::NoSpace,
+            ApplyError::Database(error) => error.into(),
+            ApplyError::Content(error) => error.into(),
+        }
     }
 }

@@ -1,11 +1,9 @@
-//! A cache for rows of the database. For each read, fjall searches a skip list, which is scattered in memory,
-//! or blocks of tables.
+//! A cache for rows that were read. It saves the search of several runs, and the read of the value.
 
 use std::sync::Weak;
 
 use ahash::RandomState;
 use bytes::Bytes;
-use fjall::Slice;
 use quick_cache::sync::Cache;
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 use quorumkv_protocol::EntryId;
@@ -82,25 +80,25 @@ type Cached = (Row, Weak<()>);
 /// Cached rows. They are as in the database after the last batch that has left the write buffer, except that the
 /// keys of the batch that is being moved may be as after it. No reader looks for those here.
 pub(crate) struct RowCache {
-    cache: Cache<Slice, Cached, Policy, RandomState, Policy>,
+    cache: Cache<Box<[u8]>, Cached, Policy, RandomState, Policy>,
 }
 
 #[derive(Clone, Copy)]
 struct Policy;
 
-impl Weighter<Slice, Cached> for Policy {
-    fn weight(&self, key: &Slice, (row, _): &Cached) -> u64 {
+impl Weighter<Box<[u8]>, Cached> for Policy {
+    fn weight(&self, key: &Box<[u8]>, (row, _): &Cached) -> u64 {
         // An allocator rounds up by an eighth at most.
         ((key.len() + row.value_bytes()) / 8 * 9 + OVERHEAD_BYTES) as u64
     }
 }
 
-impl Lifecycle<Slice, Cached> for Policy {
+impl Lifecycle<Box<[u8]>, Cached> for Policy {
     type RequestState = ();
 
     fn begin_request(&self) {}
 
-    fn is_pinned(&self, _: &Slice, (_, pin): &Cached) -> bool {
+    fn is_pinned(&self, _: &Box<[u8]>, (_, pin): &Cached) -> bool {
         pin.strong_count() > 0
     }
 }
@@ -123,47 +121,30 @@ impl RowCache {
         self.cache.get(key).map(|(row, _)| row).filter(|row| row.satisfies(need))
     }
 
-    /// Like [`get`](Self::get) with the value, but it does not count as a use.
-    pub(crate) fn peek(&self, key: &[u8]) -> Option<Row> {
-        self.cache.peek(key).map(|(row, _)| row).filter(|row| row.has_value)
-    }
-
     /// Adds a row that was read from the database.
     pub(crate) fn insert(&self, key: &[u8], row: Row, pin: Weak<()>) {
         self.cache.insert(key.into(), (row, pin));
     }
 
-    /// Whether written rows of so many bytes may enter the cache. They must evict nothing: a key that is only written
-    /// is worth less than one that was read.
-    pub(crate) fn has_space_for(&self, bytes: usize) -> bool {
-        self.cache.weight() + 2 * bytes as u64 <= self.cache.capacity() / 8 * 7
-    }
-
-    /// The key is being written to the database. Unless the cache `has_space`, only a cached row is updated. A value
-    /// from `large_bytes` on enters only in place of a cached one.
-    pub(crate) fn write_through(
-        &self,
-        key: &[u8],
-        record: Option<&Record>,
-        has_space: bool,
-        large_bytes: usize,
-    ) {
-        if !has_space && !self.cache.contains_key(key) {
+    /// The database has new records for these keys. Only cached rows are updated: most keys are written, but not read.
+    pub(crate) fn write_through<'a>(&self, records: impl Iterator<Item = (&'a Bytes, Option<&'a Record>)>) {
+        if self.cache.is_empty() {
             return;
         }
-        let row = match record {
-            None => return drop(self.cache.remove(key)),
-            // With a copy, the write buffer frees whole pages of its allocator, and this thread frees its own rows.
-            Some(Record { id, value, meta, .. }) if value.len() < large_bytes => {
-                Row::whole(Some(Record::new(*id, Bytes::copy_from_slice(value)).with_meta(*meta)))
-            }
-            Some(record) if self.peek(key).is_some() => Row::whole(Some(record.clone())),
-            Some(record) => Row::without_value(record, Some(record.checksum())),
-        };
-        if has_space {
-            self.insert(key, row, Weak::new());
-        } else {
-            drop(self.cache.replace(key.into(), (row, Weak::new()), true));
+        for (key, record) in records {
+            let Some((old, pin)) = self.cache.peek(&**key) else { continue };
+            let row = match record {
+                None => {
+                    self.cache.remove(&**key);
+                    continue;
+                }
+                // With a copy, the write buffer frees whole pages of its allocator, and this thread frees its own rows.
+                Some(Record { id, value, meta, .. }) if old.has_value && old.record.is_some() => {
+                    Row::whole(Some(Record::new(*id, Bytes::copy_from_slice(value)).with_meta(*meta)))
+                }
+                Some(record) => Row::without_value(record, Some(record.checksum())),
+            };
+            drop(self.cache.replace(key[..].into(), (row, pin), true));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use quorumkv_protocol::{EntryId, Version};
 
-use crate::{PersistError, State};
+use crate::{ApplyError, PersistError, State};
 
 impl State {
     /// Makes `version` the last applied one, durably, as if entries without effects had led there. Nothing else may
@@ -17,6 +17,9 @@ impl State {
         let applied = self.persist()?;
         assert!(version >= applied.version, "version {version} is before {applied}");
         let _writer = self.shared.lock_writer();
-        Ok(self.store().seal(EntryId::new(applied.epoch, version))?)
+        let (store, skipped) = (self.store(), EntryId::new(applied.epoch, version));
+        store.write(store.database().edit(), skipped, store.ledger()).map_err(ApplyError::from)?;
+        store.continue_after(skipped);
+        self.persist_stored().map(drop)
     }
 }

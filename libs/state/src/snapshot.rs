@@ -9,29 +9,22 @@
 //! | 4 | length of the value |
 //! | | key, value, as [stored](super::format) |
 //!
-//! Rows have their values, never pointers. The dead rows of the history are left out, since each node removes
+//! Keys have records in place of their rows. The dead rows of the history are left out, since each node removes
 //! them at its own pace. The other keyspaces are derived from these.
 //!
 //! The last applied entry is not among the rows: it is the snapshot's identity. A cursor is the keyspace and
 //! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins.
 
-use std::ops::Bound;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use fjall::{Readable, Slice};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Version};
+use quorumkv_tables::{Access, Direction, Keyspace, Scan, successor};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{ChunkError, ReadError};
-use crate::format::{self, ChangeId, ChangeRow, DataRow, Malformed, MetaRow};
+use crate::format::{self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, META, Malformed, MetaRow, PAST};
 use crate::store::is_key;
 use crate::{Record, State, Values, View};
-
-const DATA: u8 = 0;
-const META: u8 = 1;
-const PAST: u8 = 2;
-const CHANGES: u8 = 3;
 
 /// Bytes before the key of a row.
 const ROW_HEADER: usize = 1 + 2 + 4;
@@ -70,12 +63,7 @@ impl SnapshotSource {
     /// See [`ChunkError`].
     pub fn chunk(&self, cursor: &[u8], max_bytes: usize) -> Result<SnapshotChunk, ChunkError> {
         let mut data = BytesMut::new();
-        let next = self.view.walk(cursor, max_bytes, |header, key, value| {
-            data.reserve(header.len() + key.len() + value.len());
-            data.put_slice(header);
-            data.put_slice(key);
-            data.put_slice(value);
-        })?;
+        let next = self.view.walk(cursor, max_bytes, |part| data.put_slice(part))?;
         let data = data.freeze();
         let cursor = Bytes::copy_from_slice(cursor);
         Ok(SnapshotChunk {
@@ -94,7 +82,7 @@ impl View {
     /// # Errors
     /// See [`ReadError`].
     pub fn is_comparable(&self) -> Result<bool, ReadError> {
-        Ok(self.snapshot().get(self.store().meta(), format::CONFIGURATION)?.is_some())
+        Ok(self.snapshot().get(META, format::CONFIGURATION, Access::CACHED, |_| ())?.is_some())
     }
 
     /// The digest of the chunk that begins at `cursor`, and the cursor of the next one. The chunk is the same
@@ -104,61 +92,49 @@ impl View {
     /// See [`ChunkError`].
     pub fn digest(&self, cursor: &[u8], max_bytes: usize) -> Result<(Digest, Option<Bytes>), ChunkError> {
         let mut hash = Xxh3::new();
-        let next = self.walk(cursor, max_bytes, |header, key, value| {
-            hash.update(header);
-            hash.update(key);
-            hash.update(value);
-        })?;
+        let next = self.walk(cursor, max_bytes, |part| hash.update(part))?;
         Ok((Digest(hash.digest128()), next))
     }
 
-    /// Calls `add` with the header, key and value of each row after `cursor`. Ends before the rows exceed
+    /// Calls `add` with the parts of each row after `cursor`. Ends before the rows exceed
     /// `max_bytes`, but after one row at least. Returns the cursor to continue from; `None` if there are no
     /// more rows.
     fn walk(
         &self,
         cursor: &[u8],
         max_bytes: usize,
-        add: impl FnMut(&[u8; ROW_HEADER], &[u8], &[u8]),
+        add: impl FnMut(&[u8]),
     ) -> Result<Option<Bytes>, ChunkError> {
         if self.has_recent() {
             return Err(ReadError::NoSpace.into());
         }
-        let mut walk = Walk { length: 0, last: Bytes::copy_from_slice(cursor), max_bytes, add };
+        let mut walk = Walk { length: 0, last: cursor.to_vec(), max_bytes, add };
         let (first, after) = match cursor.split_first() {
-            None => (DATA, cursor),
-            Some((&keyspace, key)) if is_key_of(keyspace, key) => (keyspace, key),
+            None => (0, cursor),
+            Some((&keyspace, key)) if is_key_of(Keyspace(keyspace.into()), key) => (keyspace, key),
             Some(_) => return Err(ChunkError::Cursor),
         };
         let last = if self.history_start().is_some() { CHANGES } else { META };
-        for keyspace in first..=last {
-            if !walk.fill(self, keyspace, if keyspace == first { after } else { &[] })? {
-                return Ok(Some(walk.last));
+        for tag in (first..).take_while(|&tag| usize::from(tag) <= last.0) {
+            if !walk.fill(self, tag, if tag == first { after } else { &[] })? {
+                return Ok(Some(walk.last.into()));
             }
         }
         Ok(None)
     }
 
     /// The rows of a keyspace after a key that are part of a snapshot, and perhaps dead ones of `past`.
-    fn replicated_rows(&self, keyspace: u8, after: &[u8]) -> fjall::Iter {
-        let store = self.store();
-        let (handle, first) = match keyspace {
-            DATA => (store.data(), Bound::Unbounded),
-            META => (store.meta(), Bound::Excluded(Slice::new(format::APPLIED))),
-            PAST => (store.past(), Bound::Unbounded),
-            _ => (store.changes(), Bound::Included(ChangeId::first_of(self.settings().compacted).encode())),
-        };
-        let begin = match &first {
-            Bound::Included(key) | Bound::Excluded(key) if *after < **key => first,
-            _ if after.is_empty() => first,
-            _ => Bound::Excluded(Slice::new(after)),
-        };
-        self.snapshot().range(handle, (begin, Bound::Unbounded))
+    fn replicated_rows(&self, keyspace: Keyspace, after: &[u8]) -> Scan<'_> {
+        let compacted = self.settings().compacted;
+        let first = if keyspace == CHANGES { ChangeId::first_of(compacted).encode() } else { Bytes::new() };
+        self.snapshot()
+            .scan(keyspace, (successor(after).max(first), None), Direction::Ascending)
+            .since(compacted.get())
     }
 }
 
 /// Whether a keyspace can have this key.
-fn is_key_of(keyspace: u8, key: &[u8]) -> bool {
+fn is_key_of(keyspace: Keyspace, key: &[u8]) -> bool {
     match keyspace {
         DATA | META => is_key(key),
         PAST => format::decode_past_key(key).is_ok(),
@@ -171,44 +147,40 @@ fn is_key_of(keyspace: u8, key: &[u8]) -> bool {
 struct Walk<F> {
     length: usize,
     /// The cursor of its last row.
-    last: Bytes,
+    last: Vec<u8>,
     max_bytes: usize,
     add: F,
 }
 
-impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
+impl<F: FnMut(&[u8])> Walk<F> {
     /// Adds the rows of a keyspace after `key` to the chunk. Returns whether these were all of them.
-    fn fill(&mut self, view: &View, keyspace: u8, key: &[u8]) -> Result<bool, ReadError> {
-        let mut last = None;
-        for row in view.replicated_rows(keyspace, key) {
-            let (key, stored) = row.into_inner()?;
-            if keyspace == PAST && format::decode_past_key(&key)?.1 < view.settings().compacted {
+    fn fill(&mut self, view: &View, tag: u8, key: &[u8]) -> Result<bool, ReadError> {
+        let keyspace = Keyspace(tag.into());
+        let mut rows = view.replicated_rows(keyspace, key);
+        while let Some((key, stored)) = rows.next_row()? {
+            if keyspace == PAST && format::decode_past_key(key)?.1 < view.settings().compacted {
                 continue;
             }
-            // A large value is read only if the chunk has space for it.
-            let large_value = match keyspace {
-                DATA | PAST if format::has_pointer(&stored) => Some(DataRow::read(stored.clone())?),
-                _ => None,
-            };
-            let value_length = large_value.as_ref().map_or(stored.len(), DataRow::inline_length);
+            let row = matches!(keyspace, DATA | PAST).then(|| DataRow::decode(stored)).transpose()?;
+            let value_length = row.as_ref().map_or(stored.len(), DataRow::record_length);
             let length = ROW_HEADER + key.len() + value_length;
+            // A value is read only if the chunk has space for it.
             if self.length > 0 && self.length + length > self.max_bytes {
-                self.last =
-                    last.map_or_else(|| self.last.clone(), |key: Slice| [&[keyspace], &*key].concat().into());
                 return Ok(false);
             }
-            let value = match large_value {
-                Some(DataRow { id, meta, value }) => {
-                    format::record_value(id, meta, &view.files().value(value, Values::Read)?)
-                }
-                None => stored,
-            };
-            (self.add)(&row_header(keyspace, key.len(), value.len()), &key, &value);
+            (self.add)(&row_header(tag, key.len(), value_length));
+            (self.add)(key);
+            if let Some(DataRow { id, meta, value }) = row {
+                let (header, length) = format::record_header(id, meta);
+                (self.add)(&header[..length]);
+                (self.add)(&view.value(value, Values::Read)?);
+            } else {
+                (self.add)(stored);
+            }
             self.length += length;
-            last = Some(key);
-        }
-        if let Some(key) = last {
-            self.last = [&[keyspace], &*key].concat().into();
+            self.last.clear();
+            self.last.push(tag);
+            self.last.extend_from_slice(key);
         }
         Ok(true)
     }
@@ -216,8 +188,8 @@ impl<F: FnMut(&[u8; ROW_HEADER], &[u8], &[u8])> Walk<F> {
 
 fn row_header(keyspace: u8, key: usize, value: usize) -> [u8; ROW_HEADER] {
     let mut header = [keyspace; ROW_HEADER];
-    let key = u16::try_from(key).expect("fjall holds no longer keys");
-    let value = u32::try_from(value).expect("fjall holds no longer values");
+    let key = u16::try_from(key).expect("the log has no longer keys");
+    let value = u32::try_from(value).expect("the log has no longer values");
     header[1..3].copy_from_slice(&key.to_be_bytes());
     header[3..].copy_from_slice(&value.to_be_bytes());
     header
@@ -231,6 +203,22 @@ pub(crate) struct StoredRow {
     pub(crate) value: Bytes,
 }
 
+impl StoredRow {
+    /// Checks a row of the state after the entry `identity`.
+    pub(crate) fn decode(
+        keyspace: Keyspace,
+        key: Bytes,
+        value: Bytes,
+        identity: EntryId,
+    ) -> Result<Self, Malformed> {
+        let (table, version) = decode_table(keyspace, &key, value.clone())?;
+        if version > identity.version {
+            return Err(Malformed("a row from after the snapshot"));
+        }
+        Ok(Self { table, key, value })
+    }
+}
+
 /// The keyspace of a row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Table {
@@ -240,7 +228,7 @@ pub(crate) enum Table {
     Past {
         key: Bytes,
         replaced: Version,
-        row: DataRow,
+        record: Record,
     },
     Change(ChangeId, ChangeRow),
 }
@@ -249,19 +237,14 @@ pub(crate) enum Table {
 pub(crate) fn decode(mut chunk: Bytes, identity: EntryId) -> Result<Vec<StoredRow>, Malformed> {
     let mut rows = Vec::new();
     while !chunk.is_empty() {
-        let row = decode_row(&mut chunk).ok_or(Malformed("a row of a snapshot"))?;
-        let (keyspace, key, value) = row;
-        let (table, version) = decode_table(keyspace, &key, value.clone())?;
-        if version > identity.version {
-            return Err(Malformed("a row from after the snapshot"));
-        }
-        rows.push(StoredRow { table, key, value });
+        let (tag, key, value) = decode_row(&mut chunk).ok_or(Malformed("a row of a snapshot"))?;
+        rows.push(StoredRow::decode(Keyspace(tag.into()), key, value, identity)?);
     }
     Ok(rows)
 }
 
 /// The meaning of a row, and the version of the entry that wrote it, or zero if it does not tell.
-fn decode_table(keyspace: u8, key: &[u8], value: Bytes) -> Result<(Table, Version), Malformed> {
+fn decode_table(keyspace: Keyspace, key: &[u8], value: Bytes) -> Result<(Table, Version), Malformed> {
     Ok(match keyspace {
         DATA if is_key(key) => {
             let record = format::decode_record(value)?;
@@ -283,11 +266,11 @@ fn decode_table(keyspace: u8, key: &[u8], value: Bytes) -> Result<(Table, Versio
             (Table::Meta(row), version)
         }
         PAST => {
-            let ((key, replaced), row) = (format::decode_past_key(key)?, DataRow::decode(value)?);
-            if row.pointer().is_some() || row.id.version >= replaced {
+            let ((key, replaced), record) = (format::decode_past_key(key)?, format::decode_record(value)?);
+            if record.id.version >= replaced {
                 return Err(Malformed("a row of the history"));
             }
-            (Table::Past { key, replaced, row }, replaced)
+            (Table::Past { key, replaced, record }, replaced)
         }
         CHANGES => {
             let id = ChangeId::decode(key)?;

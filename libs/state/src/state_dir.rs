@@ -1,12 +1,15 @@
 //! The directory of the state. It records which database is current, and switches to another one atomically.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorumkv_mutants::mutant;
 use quorumkv_server::data_dir::is_system_entry;
+use quorumkv_tables::{FileSystem, Lock};
 
 use crate::error::OpenStateError;
 use crate::format::{OLDEST_VERSION, VERSION};
@@ -23,38 +26,39 @@ const NONE: u64 = 0;
 /// The directory of the state.
 #[derive(Debug)]
 pub(crate) struct StateDir {
+    files: Arc<dyn FileSystem>,
     path: PathBuf,
+    _lock: Lock,
 }
 
 impl StateDir {
-    /// Opens `path`, which is created if necessary.
-    pub(crate) fn open(path: &Path) -> Result<Self, OpenStateError> {
-        let state_dir = Self { path: path.to_owned() };
-        fs::create_dir_all(path).map_err(|source| state_dir.failed("", source))?;
-        Ok(state_dir)
+    /// Opens and locks `path`, which is created if necessary.
+    pub(crate) fn open(files: Arc<dyn FileSystem>, path: &Path) -> Result<Self, OpenStateError> {
+        let failed = |source| OpenStateError::io(path, source);
+        let lock = files.create_directory(path).and_then(|()| files.lock(path)).map_err(failed)?;
+        // The last process may have died between renaming `CURRENT` and syncing its name.
+        mutant!(OpenedCurrentNotSynced => (), else files.sync_directory(path).map_err(failed)?);
+        Ok(Self { files, path: path.to_owned(), _lock: lock })
     }
 
     /// The path of a database.
     pub(crate) fn database(&self, number: u64) -> Directory {
         let path = self.path.join(format!("{DATABASE_PREFIX}{number}"));
-        Directory { path, number, is_doomed: AtomicBool::new(false) }
+        Directory { files: Arc::clone(&self.files), path, number, is_doomed: AtomicBool::new(false) }
     }
 
-    /// The number of the database that is the state; `None` if there has never been one.
-    pub(crate) fn current(&self) -> Result<Option<u64>, OpenStateError> {
+    /// The format and the number of the database that is the state; `None` if there has never been one.
+    pub(crate) fn current(&self) -> Result<Option<(u32, u64)>, OpenStateError> {
         let damaged = |problem| OpenStateError::Damaged { path: self.path.join(CURRENT), problem };
-        let text = match fs::read_to_string(self.path.join(CURRENT)) {
-            Ok(text) => text,
+        let text = match self.files.read(&self.path.join(CURRENT)) {
+            Ok(text) => String::from_utf8(text).map_err(|_| damaged("it is not text"))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 // The first database is created after `CURRENT`, so a database without `CURRENT` is not a new
                 // state.
                 return match self.databases()?.as_slice() {
-                    [] => self.set_current(NONE).map(|()| None),
+                    [] => self.initialize().map(|()| None),
                     _ => Err(damaged("it is missing, but there are databases")),
                 };
-            }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(damaged("it is not text"));
             }
             Err(source) => return Err(self.failed(CURRENT, source)),
         };
@@ -62,14 +66,18 @@ impl StateDir {
             InvalidCurrent::Format(found) => OpenStateError::Format { found },
             InvalidCurrent::Damaged(problem) => damaged(problem),
         })?;
-        if number != NONE && !self.database(number).path.is_dir() {
+        if number != NONE && !self.databases()?.contains(&number) {
             return Err(damaged("the database that it names is missing"));
         }
-        if format != VERSION {
-            // The database is about to get rows that earlier releases would misread.
-            self.set_current(number)?;
+        Ok((number != NONE).then_some((format, number)))
+    }
+
+    /// Makes a new directory durable, without a database.
+    fn initialize(&self) -> Result<(), OpenStateError> {
+        if let Some(parent) = self.path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+            self.files.sync_directory(parent).map_err(|source| OpenStateError::io(parent, source))?;
         }
-        Ok(Some(number).filter(|number| *number != NONE))
+        self.set_current(NONE)
     }
 
     /// Makes a database the state, durably. The database must be durable itself.
@@ -86,26 +94,30 @@ impl StateDir {
 
     /// The first half of [`Self::set_current`], which changes nothing yet.
     pub(crate) fn prepare_current(&self, number: u64) -> io::Result<()> {
-        let mut file = File::create(self.path.join(CURRENT_NEW))?;
-        file.write_all(current_text(number).as_bytes())?;
-        file.sync_all()
+        let file = self.files.create(&self.path.join(CURRENT_NEW))?;
+        file.append(current_text(number).as_bytes())?;
+        mutant!(CurrentNotSynced => (), else file.sync()?);
+        mutant!(DatabaseNameNotSynced => Ok(()), else self.files.sync_directory(&self.path))
     }
 
     /// The second half of [`Self::set_current`].
     pub(crate) fn switch_current(&self) -> io::Result<()> {
-        fs::rename(self.path.join(CURRENT_NEW), self.path.join(CURRENT))?;
-        File::open(&self.path)?.sync_all()
+        self.files.rename(&self.path.join(CURRENT_NEW), &self.path.join(CURRENT))?;
+        mutant!(CurrentNameNotSynced => Ok(()), else self.files.sync_directory(&self.path))
     }
 
     /// Records durably that a database is damaged.
     pub(crate) fn mark_damaged(&self, number: u64) -> io::Result<()> {
-        File::create(self.damage_mark(number))?.sync_all()?;
-        File::open(&self.path)?.sync_all()
+        self.files.create(&self.damage_mark(number))?.sync()?;
+        self.files.sync_directory(&self.path)
     }
 
     /// Whether a database was recorded as damaged.
     pub(crate) fn is_marked_damaged(&self, number: u64) -> bool {
-        self.damage_mark(number).exists()
+        !self
+            .files
+            .open(&self.damage_mark(number))
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
     fn damage_mark(&self, number: u64) -> PathBuf {
@@ -118,13 +130,14 @@ impl StateDir {
         for number in self.numbers(DAMAGED_SUFFIX)? {
             if Some(number) != kept {
                 let mark = self.damage_mark(number);
-                fs::remove_file(&mark).map_err(|source| OpenStateError::Io { path: mark, source })?;
+                self.files.remove(&mark).map_err(|source| OpenStateError::Io { path: mark, source })?;
             }
         }
         for number in self.databases()? {
             if Some(number) != kept {
                 let directory = self.database(number);
-                fs::remove_dir_all(directory.path())
+                self.files
+                    .remove_directory(directory.path())
                     .map_err(|source| OpenStateError::Io { path: directory.path.clone(), source })?;
             }
         }
@@ -140,41 +153,43 @@ impl StateDir {
     fn numbers(&self, suffix: &str) -> Result<Vec<u64>, OpenStateError> {
         let number =
             |name: &str| name.strip_prefix(DATABASE_PREFIX)?.strip_suffix(suffix)?.parse::<u64>().ok();
-        let mut numbers = Vec::new();
-        for file in fs::read_dir(&self.path).map_err(|source| self.failed("", source))? {
-            let name = file.map_err(|source| self.failed("", source))?.file_name();
-            numbers.extend(name.to_str().and_then(number));
-        }
-        Ok(numbers)
+        let names = self.files.list(&self.path).map_err(|source| self.failed("", source))?;
+        Ok(names.iter().filter_map(|name| number(name)).collect())
     }
 
-    /// The size of the directory on disk in bytes. Files that vanish during the call do not count.
+    /// The size of the directory on disk in bytes.
     pub(crate) fn disk_bytes(&self) -> io::Result<u64> {
-        fn of(path: &Path) -> io::Result<u64> {
-            let metadata = fs::symlink_metadata(path)?;
-            // Blocks of 512 bytes. The length would be wrong, because journals are longer than what is
-            // written to them.
-            let mut total = metadata.blocks() * 512;
-            if metadata.is_dir() {
-                for file in fs::read_dir(path)? {
-                    let path = file?.path();
-                    if path.file_name().is_some_and(is_system_entry) {
-                        continue;
-                    }
-                    match of(&path) {
-                        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                        bytes => total += bytes?,
-                    }
-                }
-            }
-            Ok(total)
-        }
-        of(&self.path)
+        disk_bytes(&self.path)
     }
 
-    fn failed(&self, name: &str, source: io::Error) -> OpenStateError {
+    pub(crate) fn failed(&self, name: &str, source: io::Error) -> OpenStateError {
         OpenStateError::Io { path: self.path.join(name), source }
     }
+}
+
+/// The allocated bytes of a file or a directory. Files that vanish during the call do not count.
+pub(crate) fn disk_bytes(path: &Path) -> io::Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    let mut total = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for file in fs::read_dir(path)? {
+            let path = file?.path();
+            if path.file_name().is_some_and(is_system_entry) {
+                continue;
+            }
+            match disk_bytes(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                bytes => total += bytes?,
+            }
+        }
+    }
+    Ok(total)
+}
+
+/// Whether `CURRENT` in this directory names a database of an earlier format.
+pub(crate) fn is_legacy(path: &Path) -> bool {
+    let current = fs::read_to_string(path.join(CURRENT)).ok().and_then(|text| parse_current(&text).ok());
+    current.is_some_and(|(format, number)| format != VERSION && number != NONE)
 }
 
 /// The content of `CURRENT` for this database.
@@ -217,12 +232,21 @@ pub(crate) fn parse_current(text: &str) -> Result<(u32, u64), InvalidCurrent> {
 /// uses the directory any more.
 #[derive(Debug)]
 pub(crate) struct Directory {
+    files: Arc<dyn FileSystem>,
     path: PathBuf,
     number: u64,
     is_doomed: AtomicBool,
 }
 
 impl Directory {
+    pub(crate) fn create(&self) -> io::Result<()> {
+        self.files.create_directory(&self.path)
+    }
+
+    pub(crate) fn files(&self) -> Arc<dyn FileSystem> {
+        Arc::clone(&self.files)
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -240,7 +264,7 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if self.is_doomed.load(Ordering::Relaxed)
-            && let Err(error) = fs::remove_dir_all(&self.path)
+            && let Err(error) = self.files.remove_directory(&self.path)
         {
             tracing::warn!(target: crate::LOG_TARGET, path = %self.path.display(), %error, "cannot remove an old database; the next start will");
         }

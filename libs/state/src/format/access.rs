@@ -1,7 +1,6 @@
 //! The rows of users, roles and their settings in `meta`.
 
-use bytes::BytesMut;
-use fjall::Slice;
+use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::access::{Row, RowKey};
 use quorumkv_protocol::frame;
 
@@ -10,14 +9,14 @@ use super::Malformed;
 /// First byte of the keys of these rows.
 pub(crate) const ACCESS: u8 = b'u';
 
-pub(crate) fn access_key(key: &RowKey) -> Slice {
+pub(crate) fn access_key(key: &RowKey) -> Bytes {
     [&[ACCESS][..], &key.to_bytes()[..]].concat().into()
 }
 
-pub(crate) fn access_value(row: &Row) -> Slice {
+pub(crate) fn access_value(row: &Row) -> Bytes {
     let mut value = BytesMut::new();
     frame::encode_body(row, &mut value);
-    Slice::new(&value)
+    value.freeze()
 }
 
 pub(crate) fn decode_access(key: &[u8], value: &[u8]) -> Result<Row, Malformed> {

@@ -1,7 +1,6 @@
 //! The rows of settings and leases in `meta`, and the keys of `attached`.
 
 use bytes::{Buf, BufMut, Bytes};
-use fjall::Slice;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::{LeaseId, Version};
@@ -14,7 +13,7 @@ pub(crate) const SETTINGS: &[u8] = b"s";
 /// First byte of the keys of leases.
 pub(super) const LEASE: u8 = b'l';
 
-pub(crate) fn settings_value(settings: ClusterSettings) -> Slice {
+pub(crate) fn settings_value(settings: ClusterSettings) -> Bytes {
     let mut value = Vec::new();
     value.put_u16(settings.protocol);
     value.put_u64(settings.compacted.get());
@@ -37,11 +36,11 @@ pub(crate) fn decode_settings(mut value: &[u8]) -> Result<ClusterSettings, Malfo
     decode().ok_or(Malformed("the row of the settings"))
 }
 
-pub(crate) fn lease_key(id: LeaseId) -> Slice {
+pub(crate) fn lease_key(id: LeaseId) -> Bytes {
     [&[LEASE][..], &id.get().to_be_bytes()].concat().into()
 }
 
-pub(crate) fn lease_value(lease: Lease) -> Slice {
+pub(crate) fn lease_value(lease: Lease) -> Bytes {
     let mut value = Vec::new();
     value.put_u64(lease.ttl_ms);
     match lease.phase {
@@ -71,7 +70,7 @@ pub(crate) fn decode_lease(key: &[u8], mut value: &[u8]) -> Result<Lease, Malfor
 }
 
 /// The key in `attached` for a key that has this lease.
-pub(crate) fn attached_key(lease: LeaseId, key: &[u8]) -> Slice {
+pub(crate) fn attached_key(lease: LeaseId, key: &[u8]) -> Bytes {
     [&lease.get().to_be_bytes()[..], key].concat().into()
 }
 

@@ -1,12 +1,10 @@
 //! The keys of `past`, and the rows of `changes`.
 
-use std::ops::Bound;
-
 use bytes::{Buf, BufMut, Bytes};
-use fjall::Slice;
 use quorumkv_protocol::{Limit, Version};
+use quorumkv_tables::Interval;
 
-use super::{Malformed, NUMBER, joined, take};
+use super::{Malformed, NUMBER, take};
 
 /// The longest key that can have a history or a lease.
 #[expect(clippy::cast_possible_truncation, reason = "the limit is a small constant")]
@@ -32,7 +30,7 @@ pub(crate) struct ChangeId {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChangeRow<K = Bytes> {
     pub(crate) key: K,
-    /// The [length](super::DataRow::inline_length) of the row that the change moved to `past`; zero if the key
+    /// The [length](super::DataRow::record_length) of the row that the change moved to `past`; zero if the key
     /// was absent.
     pub(crate) replaced_length: u32,
 }
@@ -48,8 +46,15 @@ impl ChangeId {
         Self { position: self.position.saturating_add(1), ..self }
     }
 
-    pub(crate) fn encode(self) -> Slice {
-        joined(&self.version.get().to_be_bytes(), &self.position.to_be_bytes())
+    pub(crate) fn to_bytes(self) -> [u8; NUMBER + 4] {
+        let mut bytes = [0; NUMBER + 4];
+        bytes[..NUMBER].copy_from_slice(&self.version.get().to_be_bytes());
+        bytes[NUMBER..].copy_from_slice(&self.position.to_be_bytes());
+        bytes
+    }
+
+    pub(crate) fn encode(self) -> Bytes {
+        Bytes::copy_from_slice(&self.to_bytes())
     }
 
     pub(crate) fn decode(mut key: &[u8]) -> Result<Self, Malformed> {
@@ -73,8 +78,11 @@ impl<K: AsRef<[u8]>> ChangeRow<K> {
         Self { key, replaced_length: u32::try_from(replaced_length).expect("the log has no longer values") }
     }
 
-    pub(crate) fn encode(&self) -> Slice {
-        joined(&self.replaced_length.to_be_bytes(), self.key.as_ref())
+    /// Replaces the content of `out` with the row.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.clear();
+        out.put_u32(self.replaced_length);
+        out.put_slice(self.key.as_ref());
     }
 
     /// Whether `past` has a row for this change.
@@ -95,11 +103,18 @@ pub(crate) const fn is_tracked(key: &[u8]) -> bool {
 }
 
 /// The key in `past` for the row of a [tracked](is_tracked) key that was replaced at a version.
-pub(crate) fn past_key(key: &[u8], replaced: Version) -> Slice {
-    let mut stored = escaped(key);
-    stored.put_slice(&TERMINATOR);
-    stored.put_u64(replaced.get());
+pub(crate) fn past_key(key: &[u8], replaced: Version) -> Bytes {
+    let mut stored = Vec::with_capacity(key.len() + TERMINATOR.len() + NUMBER);
+    encode_past_key(key, replaced, &mut stored);
     stored.into()
+}
+
+/// Replaces the content of `out` with a [`past_key`].
+pub(crate) fn encode_past_key(key: &[u8], replaced: Version, out: &mut Vec<u8>) {
+    out.clear();
+    escape(key, out);
+    out.put_slice(&TERMINATOR);
+    out.put_u64(replaced.get());
 }
 
 /// The user's key, and the version that replaced its row.
@@ -117,21 +132,21 @@ pub(crate) fn decode_past_key(stored: &[u8]) -> Result<(Bytes, Version), Malform
     decode().ok_or(Malformed("a key of the history"))
 }
 
-/// The bounds in `past` for the keys from `from` on and before `to`.
-pub(crate) fn past_bounds(from: &[u8], to: Option<&[u8]>) -> (Bound<Slice>, Bound<Slice>) {
-    // A tracked key compares with a longer bound as it does with this prefix of it.
-    let bound = |key: &[u8]| Slice::from(escaped(&key[..key.len().min(MAX_TRACKED_LENGTH + 1)]));
-    let begin = if from.is_empty() { Bound::Unbounded } else { Bound::Included(bound(from)) };
-    (begin, to.map_or(Bound::Unbounded, |to| Bound::Excluded(bound(to))))
+/// The interval in `past` for an interval of users' keys.
+pub(crate) fn past_interval((from, to): &Interval) -> Interval {
+    let bound = |key: &Bytes| {
+        let mut bound = Vec::with_capacity(key.len());
+        escape(key, &mut bound);
+        Bytes::from(bound)
+    };
+    (bound(from), to.as_ref().map(bound))
 }
 
-fn escaped(key: &[u8]) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(key.len() + TERMINATOR.len() + NUMBER);
+fn escape(key: &[u8], out: &mut Vec<u8>) {
     for part in key.split_inclusive(|byte| *byte == 0) {
-        escaped.put_slice(part);
+        out.put_slice(part);
         if part.ends_with(&[0]) {
-            escaped.push(ESCAPE);
+            out.push(ESCAPE);
         }
     }
-    escaped
 }

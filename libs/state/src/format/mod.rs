@@ -1,17 +1,14 @@
-//! The format of the rows in the database, in version 5; `CURRENT` names the version.
+//! The format of the rows in the database, in version 6; `CURRENT` names the version.
 //!
 //! All numbers are big-endian, so that the order of the bytes is that of the numbers. They have 64 bits unless
 //! the table says otherwise.
 //!
 //! | keyspace | key | value |
 //! |---|---|---|
-//! | data | user's key | a row |
+//! | data | user's key | a [row] |
 //! | past | user's key with 0xff after each zero, two zeros, the version that replaced or deleted the row | a row |
-//! | changes | version, index of the effect u32 | length of the replaced row u32 (or zero), user's key |
-//! | places | file, offset; for a row of `past` also the version that replaced it | the user's key of the value there |
+//! | changes | version, index of the effect u32 | length of the replaced [record] u32 (or zero), user's key |
 //! | attached | lease, user's key | nothing |
-//! | meta | `L` | the [size of the history](super::ledger): first version, last version and bytes of each bucket |
-//! | meta | `a` | the last applied entry: counter, node, version |
 //! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that was never given one |
 //! | meta | `h` | the horizon of the request table |
 //! | meta | `l`, lease | TTL, phase u8 (0 fresh, 1 checkpointed, 2 ending), for phase 1 the remaining time |
@@ -19,31 +16,23 @@
 //! | meta | `s` | protocol u16, compaction mark, with history also its age and size; absent for the default settings |
 //! | meta | `u`, then `a`, or `o` and a role's name, or `u` and a user's | the row, as it is in an entry (postcard) |
 //!
-//! A row has the counter and node of its epoch and its version, then its metadata, then the user's value. The
-//! highest bits of the counter are flags:
-//!
-//! | bit | meaning |
-//! |---|---|
-//! | 0x40 | the version of the key's creation and its number of updates follow |
-//! | 0x20 | then its lease follows |
-//! | 0x80 | a [pointer](ValuePointer) replaces the value: file, offset, length there u32, value's length u32, CRC32C u32 |
+//! The database's note has the last applied entry (counter, node, version), and then the
+//! [size of the history](super::ledger): first version, last version and bytes of each bucket.
 //!
 //! Outcomes: 0 applied, 1 not found, 2 mismatch. Later outcomes are encoded as in an entry (postcard), in the
 //! place of the last two fields.
-//!
-//! Version 4 has the same rows, but its releases cannot replicate values above 8 MiB or read large log entries.
-//! Version 3 has no history, leases, users or settings, and version 2 no value files either.
 
 mod access;
 mod control;
 mod history;
+mod keyspaces;
+mod record;
 mod row;
 
 #[cfg(test)]
 mod tests;
 
-use bytes::{Buf, BufMut, BytesMut};
-use fjall::Slice;
+use bytes::{BufMut, Bytes, BytesMut};
 use quorumkv_protocol::access::Row as AccessRow;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -58,23 +47,18 @@ pub(crate) use control::{
     settings_value,
 };
 pub(crate) use history::{
-    ChangeId, ChangeRow, MAX_TRACKED_LENGTH, decode_past_key, is_tracked, past_bounds, past_key,
+    ChangeId, ChangeRow, MAX_TRACKED_LENGTH, decode_past_key, encode_past_key, is_tracked, past_interval,
+    past_key,
 };
-pub(crate) use row::{
-    DataRow, Place, StoredValue, ValuePointer, decode_record, has_pointer, pointer_value, record_value,
-};
+pub(crate) use keyspaces::{ATTACHED, CHANGES, DATA, META, PAST, SCHEMAS, note, split_note};
+pub(crate) use record::{decode_record, record_header};
+pub(crate) use row::{DataRow, StoredValue};
 
 /// The version of the format.
-pub(crate) const VERSION: u32 = 5;
+pub(crate) const VERSION: u32 = 6;
 
-/// The oldest version whose databases are valid in this one.
+/// The oldest version that can be [converted](crate::legacy).
 pub(crate) const OLDEST_VERSION: u32 = 2;
-
-/// Key of the ledger, which differs between nodes.
-pub(crate) const LEDGER: &[u8] = b"L";
-
-/// Key of the last applied entry. The replicated rows of its keyspace come after it.
-pub(crate) const APPLIED: &[u8] = b"a";
 
 /// Key of the configuration.
 pub(crate) const CONFIGURATION: &[u8] = b"c";
@@ -150,7 +134,7 @@ fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
     Some(Row { request, floor, version, outcome })
 }
 
-pub(crate) fn request_key(request: RequestId) -> Slice {
+pub(crate) fn request_key(request: RequestId) -> Bytes {
     let mut key = Vec::with_capacity(1 + 2 * NUMBER);
     key.push(REQUEST);
     key.extend(request.client.get().to_be_bytes());
@@ -158,7 +142,7 @@ pub(crate) fn request_key(request: RequestId) -> Slice {
     key.into()
 }
 
-pub(crate) fn row_value(row: &Row) -> Slice {
+pub(crate) fn row_value(row: &Row) -> Bytes {
     let mut value = BytesMut::with_capacity(ROW_LENGTH);
     value.put_u64(row.floor);
     value.put_u64(row.version.get());
@@ -173,28 +157,20 @@ pub(crate) fn row_value(row: &Row) -> Slice {
         // The encoding begins with the index of the variant, which continues the tags above.
         Outcome::Executed { .. } | Outcome::Rejected(_) => frame::encode_body(&row.outcome, &mut value),
     }
-    Slice::new(&value)
+    value.freeze()
 }
 
-pub(crate) fn horizon_value(horizon: Version) -> Slice {
-    horizon.get().to_be_bytes().into()
-}
-
-pub(crate) fn configuration_value(configuration: &Configuration) -> Slice {
+pub(crate) fn configuration_value(configuration: &Configuration) -> Bytes {
     let mut value = BytesMut::new();
     frame::encode_body(configuration, &mut value);
-    Slice::new(&value)
-}
-
-pub(crate) fn id_value(id: EntryId) -> Slice {
-    id_bytes(id).into()
+    value.freeze()
 }
 
 pub(crate) fn decode_id(value: &[u8]) -> Result<EntryId, Malformed> {
     split_id(value).filter(|(_, rest)| rest.is_empty()).map(|(id, _)| id).ok_or(Malformed("an entry's id"))
 }
 
-fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
+pub(crate) fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
     let numbers = [id.epoch.counter(), id.epoch.node().get(), id.version.get()];
     let mut bytes = [0; ID_LENGTH];
     for (bytes, number) in bytes.chunks_exact_mut(NUMBER).zip(numbers) {
@@ -207,12 +183,6 @@ fn split_id(mut bytes: &[u8]) -> Option<(EntryId, &[u8])> {
     let epoch = Epoch::new(take(&mut bytes)?, NodeId::new(take(&mut bytes)?));
     let version = Version::new(take(&mut bytes)?);
     Some((EntryId::new(epoch, version), bytes))
-}
-
-/// Two parts in one allocation.
-fn joined(first: &[u8], second: &[u8]) -> Slice {
-    let mut both = Buf::chain(first, second).reader();
-    Slice::from_reader(&mut both, first.len() + second.len()).expect("memory is always read")
 }
 
 /// Takes a number from the front; `None` if there are too few bytes.

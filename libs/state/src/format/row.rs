@@ -1,99 +1,115 @@
-//! The rows of keys, which `data` and `past` hold, and the places of their large values.
+//! The rows of keys, which `data` and `past` hold.
+//!
+//! A row begins with a byte of flags. Its numbers are LEB128, because merges copy each row several times.
+//!
+//! | flag | fields |
+//! |---|---|
+//! | | the counter and the node of its epoch, and its version |
+//! | 0x02 | its version minus that of the key's creation, and the number of updates |
+//! | 0x04 | its lease |
+//! | 0x01 | the ordinal and the length of its value in the value log, and the value's CRC32C (u32, big-endian) |
+//! | not 0x01 | the value |
 
-use bytes::{Buf, BufMut, Bytes};
-use fjall::Slice;
+use bytes::{BufMut, Bytes};
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_protocol::{EntryId, LeaseId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
+use quorumkv_tables::Address;
 
-use super::{ID_LENGTH, Malformed, NUMBER, id_bytes, joined, split_id, take};
+use super::Malformed;
+use super::record::{has_updates, record_length};
 use crate::Record;
 
-const POINTER_LENGTH: usize = 2 * NUMBER + 3 * size_of::<u32>();
-const MAX_HEADER_LENGTH: usize = ID_LENGTH + 3 * NUMBER;
-
-// Flags in the first byte of a row. No epoch's counter comes near them.
-const IN_VALUE_FILE: u8 = 0x80;
-const HAS_UPDATES: u8 = 0x40;
-const HAS_LEASE: u8 = 0x20;
-const FLAGS: u8 = IN_VALUE_FILE | HAS_UPDATES | HAS_LEASE;
+const IN_VALUE_LOG: u8 = 0x01;
+const HAS_UPDATES: u8 = 0x02;
+const HAS_LEASE: u8 = 0x04;
 
 /// One version of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct DataRow {
+pub(crate) struct DataRow<V = Bytes> {
     /// The entry that wrote it.
     pub(crate) id: EntryId,
     pub(crate) meta: KeyMeta,
-    pub(crate) value: StoredValue,
+    pub(crate) value: StoredValue<V>,
 }
 
 /// The value of a row.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum StoredValue {
-    Inline(Bytes),
-    InFile(ValuePointer),
-}
-
-/// The location of a [large value](crate::values).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ValuePointer {
-    pub(crate) file: u64,
-    pub(crate) offset: u64,
-    /// The bytes in the file. If there are fewer than the value has, they are compressed (LZ4).
-    pub(crate) length: u32,
-    pub(crate) value_length: u32,
-    /// CRC32C of the bytes in the file.
-    pub(crate) checksum: u32,
-}
-
-/// A key of the keyspace `places`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Place {
-    pub(crate) file: u64,
-    pub(crate) offset: u64,
-    /// The version that replaced the value's row, which is then in `past`.
-    pub(crate) replaced: Option<Version>,
+pub(crate) enum StoredValue<V = Bytes> {
+    Inline(V),
+    /// With the checksum, a voter answers a read sample without the value.
+    Logged {
+        address: Address,
+        checksum: u32,
+    },
 }
 
 impl DataRow {
-    /// Decodes a row. An inline value shares the memory of the stored bytes.
-    pub(crate) fn decode(mut stored: Bytes) -> Result<Self, Malformed> {
-        let (id, meta, flags, rest) = split_header(&stored).ok_or(Malformed("a record"))?;
-        let value = if flags & IN_VALUE_FILE == 0 {
-            let header = stored.len() - rest.len();
-            stored.advance(header);
-            StoredValue::Inline(stored)
+    /// Decodes a row, and copies an inline value.
+    pub(crate) fn decode(stored: &[u8]) -> Result<Self, Malformed> {
+        Self::take(stored).ok_or(Malformed("a row"))
+    }
+
+    fn take(stored: &[u8]) -> Option<Self> {
+        let (&flags, mut rest) = stored.split_first().filter(|(flags, _)| **flags < 2 * HAS_LEASE)?;
+        let mut number = || take_varint(&mut rest);
+        let id = EntryId::new(Epoch::new(number()?, NodeId::new(number()?)), Version::new(number()?));
+        let mut meta = KeyMeta::default();
+        if flags & HAS_UPDATES != 0 {
+            (meta.created, meta.updates) =
+                (Version::new(id.version.get().wrapping_sub(number()?)), number()?);
+        }
+        if flags & HAS_LEASE != 0 {
+            meta.lease = Some(LeaseId::new(number()?));
+        }
+        let value = if flags & IN_VALUE_LOG == 0 {
+            StoredValue::Inline(Bytes::copy_from_slice(rest))
         } else {
-            StoredValue::InFile(decode_pointer(rest).ok_or(Malformed("a place"))?)
+            let address = Address { ordinal: number()?, length: number()?.try_into().ok()? };
+            StoredValue::Logged { address, checksum: u32::from_be_bytes(rest.try_into().ok()?) }
         };
-        Ok(Self { id, meta, value })
+        Some(Self { id, meta, value })
     }
+}
 
-    /// Decodes a row that was read from the database.
-    pub(crate) fn read(stored: Slice) -> Result<Self, Malformed> {
-        Self::decode(Bytes::from_owner(stored))
-    }
-
-    pub(crate) fn encode(&self) -> Slice {
-        match &self.value {
-            StoredValue::Inline(value) => record_value(self.id, self.meta, value),
-            StoredValue::InFile(pointer) => pointer_value(self.id, self.meta, pointer),
+impl<V: AsRef<[u8]>> DataRow<V> {
+    /// Replaces the content of `out` with the row.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let Self { id, meta, value } = self;
+        out.clear();
+        out.push(0);
+        put_varints(out, [id.epoch.counter(), id.epoch.node().get(), id.version.get()]);
+        if has_updates(*meta) {
+            out[0] |= HAS_UPDATES;
+            put_varints(out, [id.version.get().wrapping_sub(meta.created.get()), meta.updates]);
+        }
+        if let Some(lease) = meta.lease {
+            out[0] |= HAS_LEASE;
+            put_varints(out, [lease.get()]);
+        }
+        match value {
+            StoredValue::Inline(value) => out.put_slice(value.as_ref()),
+            StoredValue::Logged { address, checksum } => {
+                out[0] |= IN_VALUE_LOG;
+                put_varints(out, [address.ordinal, address.length.into()]);
+                out.put_u32(*checksum);
+            }
         }
     }
 
-    pub(crate) const fn pointer(&self) -> Option<ValuePointer> {
+    pub(crate) const fn address(&self) -> Option<Address> {
         match self.value {
             StoredValue::Inline(_) => None,
-            StoredValue::InFile(pointer) => Some(pointer),
+            StoredValue::Logged { address, .. } => Some(address),
         }
     }
 
-    /// The length of the row with its value inline, which is the same on all nodes.
-    pub(crate) fn inline_length(&self) -> usize {
+    /// Its length as a [record](super::record), which is the same on all nodes.
+    pub(crate) fn record_length(&self) -> usize {
         let value = match &self.value {
-            StoredValue::Inline(value) => value.len(),
-            StoredValue::InFile(pointer) => pointer.value_length as usize,
+            StoredValue::Inline(value) => value.as_ref().len(),
+            StoredValue::Logged { address, .. } => address.length as usize,
         };
-        header(self.id, self.meta, 0).1 + value
+        record_length(self.meta, value)
     }
 }
 
@@ -103,108 +119,24 @@ impl From<Record> for DataRow {
     }
 }
 
-impl ValuePointer {
-    /// Its key in `places`, for a row that was `replaced` or is current.
-    pub(crate) const fn place(&self, replaced: Option<Version>) -> Place {
-        Place { file: self.file, offset: self.offset, replaced }
+fn put_varints<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
+    for mut number in numbers {
+        while number >= 0x80 {
+            out.push(number.to_le_bytes()[0] | 0x80);
+            number >>= 7;
+        }
+        out.push(number.to_le_bytes()[0]);
     }
 }
 
-impl Place {
-    /// The first possible key at an offset of a file.
-    pub(crate) fn first_at(file: u64, offset: u64) -> Slice {
-        Self { file, offset, replaced: None }.encode()
+fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = *bytes.split_off_first()?;
+        number |= u64::from(byte & 0x7f).checked_shl(shift)?;
+        if byte < 0x80 {
+            return Some(number);
+        }
+        shift += 7;
     }
-
-    pub(crate) fn encode(self) -> Slice {
-        let numbers = [self.file, self.offset].into_iter().chain(self.replaced.map(Version::get));
-        Vec::from_iter(numbers.flat_map(u64::to_be_bytes)).into()
-    }
-
-    pub(crate) fn decode(mut key: &[u8]) -> Option<Self> {
-        let (file, offset, replaced) = (take(&mut key)?, take(&mut key)?, take(&mut key).map(Version::new));
-        key.is_empty().then_some(Self { file, offset, replaced })
-    }
-}
-
-/// Encodes a row with its value. That is copied, so that the database never holds on to the frame that it came
-/// in.
-pub(crate) fn record_value(id: EntryId, meta: KeyMeta, value: &[u8]) -> Slice {
-    let (header, length) = header(id, meta, 0);
-    joined(&header[..length], value)
-}
-
-/// Encodes a row whose value is in a file.
-pub(crate) fn pointer_value(id: EntryId, meta: KeyMeta, pointer: &ValuePointer) -> Slice {
-    let (header, length) = header(id, meta, IN_VALUE_FILE);
-    let mut row = Vec::with_capacity(length + POINTER_LENGTH);
-    row.put_slice(&header[..length]);
-    row.put_u64(pointer.file);
-    row.put_u64(pointer.offset);
-    row.put_u32(pointer.length);
-    row.put_u32(pointer.value_length);
-    row.put_u32(pointer.checksum);
-    row.into()
-}
-
-/// Whether the value of a stored row is in a file.
-pub(crate) fn has_pointer(stored: &[u8]) -> bool {
-    stored.first().is_some_and(|first| first & IN_VALUE_FILE != 0)
-}
-
-/// Decodes a row that must have its value inline. The record shares the memory of the stored bytes.
-pub(crate) fn decode_record(stored: Bytes) -> Result<Record, Malformed> {
-    match DataRow::decode(stored)? {
-        DataRow { id, meta, value: StoredValue::Inline(value) } => Ok(Record::new(id, value).with_meta(meta)),
-        DataRow { value: StoredValue::InFile(_), .. } => Err(Malformed("a record")),
-    }
-}
-
-/// The bytes before the value, and their number.
-fn header(id: EntryId, meta: KeyMeta, mut flags: u8) -> ([u8; MAX_HEADER_LENGTH], usize) {
-    let mut header = [0; MAX_HEADER_LENGTH];
-    let mut rest = &mut header[..];
-    rest.put_slice(&id_bytes(id));
-    if has_updates(meta) {
-        flags |= HAS_UPDATES;
-        rest.put_u64(meta.created.get());
-        rest.put_u64(meta.updates);
-    }
-    if let Some(lease) = meta.lease {
-        flags |= HAS_LEASE;
-        rest.put_u64(lease.get());
-    }
-    let length = MAX_HEADER_LENGTH - rest.len();
-    header[0] |= flags;
-    (header, length)
-}
-
-fn split_header(stored: &[u8]) -> Option<(EntryId, KeyMeta, u8, &[u8])> {
-    let (id, mut rest) = stored.split_first_chunk::<ID_LENGTH>()?;
-    let (mut id, flags) = (*id, id[0] & FLAGS);
-    id[0] &= !FLAGS;
-    let mut meta = KeyMeta::default();
-    if flags & HAS_UPDATES != 0 {
-        (meta.created, meta.updates) = (Version::new(take(&mut rest)?), take(&mut rest)?);
-    }
-    if flags & HAS_LEASE != 0 {
-        meta.lease = Some(LeaseId::new(take(&mut rest)?));
-    }
-    // Replicas compare bytes, so a row has only one encoding.
-    let is_canonical = has_updates(meta) == (flags & HAS_UPDATES != 0);
-    is_canonical.then_some((split_id(&id)?.0, meta, flags, rest))
-}
-
-fn has_updates(meta: KeyMeta) -> bool {
-    meta.created != Version::ZERO || meta.updates != 0
-}
-
-fn decode_pointer(mut bytes: &[u8]) -> Option<ValuePointer> {
-    (bytes.len() == POINTER_LENGTH).then(|| ValuePointer {
-        file: bytes.get_u64(),
-        offset: bytes.get_u64(),
-        length: bytes.get_u32(),
-        value_length: bytes.get_u32(),
-        checksum: bytes.get_u32(),
-    })
 }

@@ -6,55 +6,33 @@ mod rows;
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::io;
-use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
-use fjall::compaction::Leveled;
-use fjall::config::FilterPolicy;
-use fjall::{
-    AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable,
-};
+use bytes::Bytes;
 use quorumkv_protocol::access::{AccessTable, Row as AccessRow};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::{RequestStatus, Requests};
-use quorumkv_server::open_files::file_limit;
+use quorumkv_tables::{self as tables, Database, Direction, Usage};
 
-pub(crate) use read::Checkpoint;
-pub(crate) use rows::Tracking;
+pub(crate) use rows::RowWriter;
 
 use crate::batch::Batch;
 use crate::error::{ApplyError, OpenStateError};
-use crate::fjall_journal;
-use crate::foreign_files::HiddenFiles;
-use crate::format::{self, Malformed, MetaRow};
+use crate::format::{self, META, Malformed, MetaRow};
 use crate::leases::LeaseTable;
 use crate::ledger::Ledger;
 use crate::recent::{Fill, Recent};
+use crate::reclaim::Pacer;
 use crate::row_cache::RowCache;
 use crate::state_dir::Directory;
-use crate::tombstone_search::Search;
-use crate::value_gc::ValueGc;
-use crate::values::Values;
-use crate::worker::{MAX_MEMTABLE_BYTES, Mode, Worker};
-use crate::{MAX_KEY_LENGTH, Options, max_open_tables};
+use crate::{MAX_KEY_LENGTH, Options};
 
-/// The size of the tables on disk. Merging tables of fjall's default size, 64 MiB, takes seconds, in which no
-/// memtable is flushed.
-pub(crate) const TABLE_BYTES: u64 = 16 << 20;
-
-/// When old journals reach this size, fjall flushes the memtable that they are kept for. So a keyspace that
-/// is seldom written does not keep them forever. This is the smallest size that fjall permits. Together with
-/// the current journal, it limits them to some 200 MiB of disk and a second of replay at the start.
-const JOURNALS_BYTES: u64 = 64 << 20;
-
-/// The maximum number of deleted keys to gather. A scan walks through them until they are in the database and
-/// their range is known. That takes some milliseconds.
+/// The maximum number of deleted keys to gather. Every scan walks through them until they are in the database.
 const MAX_DELETED_KEYS: usize = 4096;
 
 /// The entries in memory may take this many times their memory in the log, because most of their values were
@@ -67,8 +45,7 @@ pub(crate) struct Store {
     /// Readers use and fill it under the read lock of `recent`, for keys that are not in there.
     rows: RowCache,
     fits_cache: AtomicBool,
-    /// The bytes of applied entries at which they are moved into the database.
-    recent_bytes: usize,
+    options: Options,
     /// Held while applied entries are moved into the database.
     moving: Mutex<()>,
     configuration: RwLock<Configuration>,
@@ -78,34 +55,15 @@ pub(crate) struct Store {
     leases: RwLock<LeaseTable>,
     /// The users and roles that were found when the database was opened or restored, until the state takes them.
     loaded_access: Mutex<Vec<AccessRow>>,
-    /// The size of the history in the database.
+    /// The size of the history in the database that has not expired.
     ledger: Mutex<Ledger>,
     /// When a range last read the write buffer.
     last_range: Mutex<Option<Instant>>,
-    /// The write lock is held while a batch is committed, and the read lock while a snapshot is taken.
-    /// fjall's background work makes new sequence numbers visible at any moment, so a snapshot could
-    /// otherwise show a part of the batch.
-    commit: RwLock<()>,
-    /// While a batch is committed, the database as it was before. Views use it instead of waiting.
-    before_commit: Mutex<Option<Checkpoint>>,
-    /// The last entry in the database.
-    committed: Mutex<EntryId>,
-    /// Ranges without keys. They change together with the database.
-    tombstone_ranges: Search,
-    /// Large values, which are in neither `data` nor `past`.
-    values: Values,
-    value_gc: ValueGc,
-    worker: Worker,
+    /// The size of the batches that were moved since maintenance last ran.
+    moved_bytes: AtomicU64,
+    pacer: Mutex<Pacer>,
     /// Whether the last batch that changed keys deleted some. It is assumed until there is such a batch.
     has_deleted: AtomicBool,
-    /// The minimum size of a large value.
-    large_value_bytes: usize,
-    data: Keyspace,
-    places: Keyspace,
-    meta: Keyspace,
-    past: Keyspace,
-    changes: Keyspace,
-    attached: Keyspace,
     database: Database,
     directory: Directory,
 }
@@ -117,37 +75,36 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Creates an empty database. It is not a valid state until it is [sealed](Self::seal).
-    pub(crate) fn create(directory: Directory, options: Options) -> fjall::Result<Self> {
-        Self::load(directory, options, Mode::Background)
+    /// Creates an empty database, for a [loader](crate::load::Loader).
+    pub(crate) fn create(directory: Directory, options: Options) -> tables::Result<Self> {
+        directory
+            .create()
+            .map_err(|source| tables::Error::Io { path: directory.path().to_owned(), source })?;
+        let database = Database::create(directory.files(), directory.path(), options.of_tables());
+        Ok(Self::new(database, directory, options))
     }
 
-    /// Opens or creates fjall's database, and reads nothing from it.
-    fn load(directory: Directory, options: Options, mode: Mode) -> fjall::Result<Self> {
-        // Journals are not compressed, because they live for seconds, and the CPU is scarcer than the disk.
-        let database = Database::builder(directory.path())
-            // Of its quarter, fjall's bookkeeping and the allocator's rounding take a quarter.
-            .cache_size(options.cache_bytes / 16 * 3)
-            .worker_threads_unchecked(mode.threads())
-            .max_journaling_size(JOURNALS_BYTES)
-            .journal_compression(CompressionType::None)
-            .max_cached_files(Some(max_open_tables(file_limit())))
-            .open()?;
-        // A keyspace keeps the settings with which it was created.
-        let compaction = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
-        let keyspace = |name| {
-            let mut options = KeyspaceCreateOptions::default().compaction_strategy(compaction.clone());
-            // These are read by ranges, for which a Bloom filter is useless.
-            if matches!(name, "past" | "changes") {
-                options = options.filter_policy(FilterPolicy::disabled());
-            }
-            database.keyspace(name, || options.max_memtable_size(2 * MAX_MEMTABLE_BYTES))
-        };
-        Ok(Self {
+    /// Opens a database at its last checkpoint.
+    pub(crate) fn open(directory: Directory, options: Options) -> Result<Self, OpenStateError> {
+        let database = Database::open(directory.files(), directory.path(), options.of_tables())?;
+        let (snapshot, store) = (database.snapshot(), Self::new(database, directory, options));
+        let mut rows = snapshot.scan(META, (Bytes::new(), None), Direction::Ascending);
+        while let Some((key, value)) = rows.next_row()? {
+            store.restore_meta(MetaRow::decode(key, value)?)?;
+        }
+        let (applied, ledger) = format::split_note(snapshot.note())?;
+        *lock(&store.ledger) = Ledger::decode(ledger)?;
+        store.continue_after(applied);
+        store.measure();
+        Ok(store)
+    }
+
+    fn new(database: Database, directory: Directory, options: Options) -> Self {
+        Self {
             recent: RwLock::new(Recent::after(EntryId::ZERO, ClusterSettings::default())),
-            rows: RowCache::new(options.cache_bytes / 4 * 3),
+            rows: RowCache::new(options.cache_bytes - options.block_cache_bytes()),
             fits_cache: AtomicBool::new(true),
-            recent_bytes: options.recent_bytes,
+            options,
             moving: Mutex::new(()),
             configuration: RwLock::new(Configuration::UNKNOWN),
             requests: RwLock::new(Requests::with_capacity(options.max_results)),
@@ -155,101 +112,12 @@ impl Store {
             loaded_access: Mutex::default(),
             ledger: Mutex::default(),
             last_range: Mutex::default(),
-            commit: RwLock::new(()),
-            before_commit: Mutex::default(),
-            committed: Mutex::new(EntryId::ZERO),
-            tombstone_ranges: Search::default(),
-            values: Values::new(directory.path()),
-            value_gc: ValueGc::default(),
-            worker: Worker::new(mode, options),
+            moved_bytes: AtomicU64::new(0),
+            pacer: Mutex::new(Pacer::new()),
             has_deleted: AtomicBool::new(true),
-            large_value_bytes: options.large_value_bytes,
-            data: keyspace("data")?,
-            places: keyspace("places")?,
-            meta: keyspace("meta")?,
-            past: keyspace("past")?,
-            changes: keyspace("changes")?,
-            attached: keyspace("attached")?,
             database,
             directory,
-        })
-    }
-
-    /// Opens a database that was sealed.
-    pub(crate) fn open(directory: Directory, options: Options, mode: Mode) -> Result<Self, OpenStateError> {
-        let last_complete =
-            fjall_journal::repair(directory.path()).map_err(|source| match source.kind() {
-                io::ErrorKind::WouldBlock => OpenStateError::Locked,
-                _ => OpenStateError::Io { path: directory.path().to_owned(), source },
-            })?;
-        let _strays = HiddenFiles::hide(directory.path())?;
-        let store = Self::load(directory, options, mode)?;
-        // fjall syncs the journal before it flushes a memtable, so tables are never ahead of the journal
-        // after a crash.
-        let tables = store.keyspaces().map(|keyspace| keyspace.tree.get_highest_persisted_seqno());
-        if last_complete.is_some() && tables.into_iter().max().flatten() > last_complete {
-            return Err(Malformed("the synced part of the journal").into());
         }
-        if last_complete.is_some() {
-            let path = store.directory.path();
-            fjall_journal::cut_is_checked(path)
-                .map_err(|source| OpenStateError::Io { path: path.to_owned(), source })?;
-        }
-        let applied =
-            store.meta.get(format::APPLIED)?.ok_or(Malformed("a database without an applied entry"))?;
-        let after_applied = (Bound::Excluded(format::APPLIED), Bound::Unbounded);
-        for row in store.database.snapshot().range::<&[u8], _>(&store.meta, after_applied) {
-            let (key, value) = row.into_inner()?;
-            store.restore_meta(MetaRow::decode(&key, &value)?)?;
-        }
-        store.continue_after(format::decode_id(&applied)?);
-        if let Some(ledger) = store.meta.get(format::LEDGER)? {
-            *lock(&store.ledger) = Ledger::decode(&ledger)?;
-        }
-        store.values.open(&store.files_in_use()?).map_err(fjall::Error::Io)?;
-        store.values_changed();
-        store.measure();
-        Ok(store)
-    }
-
-    /// Closes the database, and opens it again. Entries that it lacks stay in memory. Its journals are
-    /// discarded if it `is_flushed`.
-    pub(crate) fn reopen(
-        self,
-        options: Options,
-        mode: Mode,
-        is_flushed: bool,
-    ) -> Result<Self, OpenStateError> {
-        let Self {
-            recent,
-            configuration,
-            requests,
-            leases,
-            has_deleted,
-            data,
-            places,
-            meta,
-            past,
-            changes,
-            attached,
-            database,
-            directory,
-            ..
-        } = self;
-        // The order matters: the last one waits until the database is closed.
-        drop((data, places, meta, past, changes, attached));
-        drop(database);
-        if is_flushed {
-            let path = directory.path();
-            fjall_journal::discard(path)
-                .map_err(|source| OpenStateError::Io { path: path.to_owned(), source })?;
-        }
-        let store = Self::open(directory, options, mode)?;
-        lock(&store.loaded_access).clear();
-        let recent = recent.into_inner().expect(RECENT_INTACT).after_failure(store.applied());
-        let recent =
-            recent.ok_or(Malformed("a database that ends at another entry than when it was closed"))?;
-        Ok(Self { recent: RwLock::new(recent), configuration, requests, leases, has_deleted, ..store })
     }
 
     pub(crate) fn applied(&self) -> EntryId {
@@ -265,9 +133,9 @@ impl Store {
     pub(crate) fn begin_with(&self, first: &Configuration) -> Result<(), ApplyError> {
         let is_new = self.applied() == EntryId::ZERO && self.configuration() == Configuration::UNKNOWN;
         if is_new && *first != Configuration::UNKNOWN {
-            let mut batch = self.new_batch(1);
-            batch.insert(&self.meta, format::CONFIGURATION, format::configuration_value(first));
-            self.write(batch, || ())?;
+            let mut edit = self.database.edit();
+            edit.put(META, format::CONFIGURATION, &format::configuration_value(first));
+            self.database.commit(edit)?;
             self.set_configuration(first.clone());
         }
         Ok(())
@@ -308,73 +176,34 @@ impl Store {
         lock(&self.ledger).start_within(compacted, bytes)
     }
 
-    /// Neither entries nor large values are moved while this guard is held.
+    /// No entries are moved while this guard is held.
     pub(crate) fn moving(&self) -> MutexGuard<'_, ()> {
         lock(&self.moving)
-    }
-
-    /// No batch is committed while this guard is held.
-    pub(crate) fn no_commit(&self) -> RwLockReadGuard<'_, ()> {
-        self.commit.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) const fn tombstone_ranges(&self) -> &Search {
-        &self.tombstone_ranges
     }
 
     pub(crate) const fn database(&self) -> &Database {
         &self.database
     }
 
-    /// The keyspace of the users' keys.
-    pub(crate) fn data(&self) -> &Keyspace {
-        &self.data
+    pub(crate) const fn options(&self) -> &Options {
+        &self.options
     }
 
-    /// The keyspace that maps value pointers to keys.
-    pub(crate) const fn places(&self) -> &Keyspace {
-        &self.places
+    pub(crate) const fn pacer(&self) -> &Mutex<Pacer> {
+        &self.pacer
     }
 
-    /// The keyspace of replaced and deleted rows.
-    pub(crate) const fn past(&self) -> &Keyspace {
-        &self.past
+    pub(crate) fn ledger(&self) -> Ledger {
+        lock(&self.ledger).clone()
     }
 
-    /// The keyspace that lists the changed keys by version.
-    pub(crate) const fn changes(&self) -> &Keyspace {
-        &self.changes
+    pub(crate) fn usage(&self) -> Usage {
+        self.database.snapshot().usage()
     }
 
-    /// The keyspace that lists the keys of each lease.
-    pub(crate) const fn attached(&self) -> &Keyspace {
-        &self.attached
-    }
-
-    /// The keyspace of everything else.
-    pub(crate) fn meta(&self) -> &Keyspace {
-        &self.meta
-    }
-
-    pub(crate) const fn keyspaces(&self) -> [&Keyspace; 6] {
-        [&self.data, &self.places, &self.meta, &self.past, &self.changes, &self.attached]
-    }
-
-    /// The keyspaces that are compacted to reclaim space. `meta` is small, and serves to pause the worker.
-    pub(crate) const fn reclaimed_keyspaces(&self) -> [&Keyspace; 5] {
-        [&self.data, &self.past, &self.changes, &self.places, &self.attached]
-    }
-
-    pub(crate) const fn values(&self) -> &Values {
-        &self.values
-    }
-
-    pub(crate) const fn value_gc(&self) -> &ValueGc {
-        &self.value_gc
-    }
-
-    pub(crate) const fn worker(&self) -> &Worker {
-        &self.worker
+    /// The size of the batches that were moved since the last call.
+    pub(crate) fn take_moved_bytes(&self) -> u64 {
+        self.moved_bytes.swap(0, Ordering::Relaxed)
     }
 
     /// Whether the last change of keys deleted some.
@@ -390,12 +219,6 @@ impl Store {
     /// The approximate bytes of applied entries that the database lacks; `None` if it has all of them.
     pub(crate) fn buffered_bytes(&self) -> Option<usize> {
         self.read_recent().buffered_bytes()
-    }
-
-    /// Makes everything in the database durable.
-    pub(crate) fn sync(&self) -> fjall::Result<()> {
-        self.check()?;
-        self.database.persist(PersistMode::SyncAll)
     }
 
     /// Applies entries in memory.
@@ -422,15 +245,13 @@ impl Store {
     /// One batch may fill while another one is moved.
     fn fill(&self, recent: &Recent) -> Fill {
         let exceeds = |batches: usize, sum: &dyn Fn(fn(&Batch) -> usize) -> usize| {
-            sum(|batch| batch.bytes) > batches * self.recent_bytes
-                || sum(|batch| batch.taken) > batches * REPLAY_FACTOR * self.recent_bytes
+            sum(|batch| batch.bytes) > batches * self.options.recent_bytes
+                || sum(|batch| batch.taken) > batches * REPLAY_FACTOR * self.options.recent_bytes
                 || sum(|batch| batch.deleted) > batches * MAX_DELETED_KEYS
         };
         if exceeds(2, &|size| recent.batches().map(size).sum()) {
             Fill::Full
-        // Digests and snapshots have entries moved as well, and free no space.
-        } else if exceeds(1, &|size| size(recent.open())) || self.values.written() > self.recent_bytes as u64
-        {
+        } else if exceeds(1, &|size| size(recent.open())) {
             Fill::High
         } else {
             Fill::Low
@@ -438,7 +259,7 @@ impl Store {
     }
 
     /// Loads a stored row into memory.
-    fn restore_meta(&self, row: MetaRow) -> Result<(), Malformed> {
+    pub(crate) fn restore_meta(&self, row: MetaRow) -> Result<(), Malformed> {
         match row {
             MetaRow::Access(row) => lock(&self.loaded_access).push(*row),
             MetaRow::Configuration(configuration) => self.set_configuration(configuration),
@@ -482,7 +303,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether fjall can store this key.
+/// Whether the state can have this key.
 pub(crate) const fn is_key(key: &[u8]) -> bool {
     !key.is_empty() && key.len() <= MAX_KEY_LENGTH
 }

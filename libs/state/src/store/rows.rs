@@ -1,126 +1,132 @@
-//! Turns the changes of keys into the rows of all keyspaces.
+//! Turns the changes of keys into values and the rows of all keyspaces.
+//!
+//! Each value in the value log is owned by one row: first in `data`, and then in `past` if the history keeps it. It is
+//! released by the commit that replaces it without history, or by the merge that drops its expired row.
 
-use bytes::Bytes;
-use fjall::OwnedWriteBatch;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
+use quorumkv_tables::{self as tables, Access, Edit, Snapshot};
 
-use super::Store;
 use crate::Record;
 use crate::batch::{Change, KeyChanges};
-use crate::error::ReadError;
-use crate::format::{self, ChangeId, ChangeRow, DataRow, StoredValue};
+use crate::error::ApplyError;
+use crate::format::{self, ATTACHED, CHANGES, ChangeId, ChangeRow, DATA, DataRow, PAST, StoredValue};
 
-/// What a move has to maintain besides `data`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Tracking {
-    /// The first version whose changes are kept; `None` if history is off.
-    pub(crate) history_from: Option<Version>,
-    /// Whether a key in the database may have a lease.
-    pub(crate) has_leases: bool,
+/// Changes for the keyspace `changes`.
+pub(super) type History<'a> = Vec<(ChangeId, ChangeRow<&'a [u8]>)>;
+
+/// Encodes rows into an edit, without an allocation for each.
+#[derive(Debug)]
+pub(crate) struct RowWriter {
+    pub(crate) edit: Edit,
+    large_value_bytes: usize,
+    key: Vec<u8>,
+    row: Vec<u8>,
 }
 
-impl Tracking {
-    /// The id of a change that is to be kept in the history.
-    fn id_of(self, change: &Change) -> Option<ChangeId> {
-        let id = ChangeId { version: change.version, position: change.position? };
-        (id.version >= self.history_from?).then_some(id)
+impl RowWriter {
+    pub(super) const fn new(edit: Edit, large_value_bytes: usize) -> Self {
+        Self { edit, large_value_bytes, key: Vec::new(), row: Vec::new() }
     }
-}
 
-impl Store {
-    /// Adds the changes of a key to a batch, except their rows of `changes`, which are added to `history`.
-    /// The old row is looked up only for the history, or to detach the key from a lease.
+    /// Adds the changes of a key. Those from `history_from` on keep the rows that they replace, and are added to
+    /// `history`.
     pub(super) fn change_key<'a>(
-        &self,
-        out: &mut OwnedWriteBatch,
-        (key, changes): (&'a Bytes, &KeyChanges),
-        tracking: Tracking,
-        history: &mut Vec<(ChangeId, ChangeRow<&'a [u8]>)>,
-    ) -> fjall::Result<()> {
+        &mut self,
+        before: &Snapshot,
+        (key, changes): (&'a [u8], &KeyChanges),
+        history_from: Option<Version>,
+        history: &mut History<'a>,
+    ) -> Result<(), ApplyError> {
         let latest = changes.latest.record.as_ref();
-        let replaces_stored = changes.iter().take(1).any(|first| tracking.id_of(first).is_some());
-        let mut stored = match tracking.has_leases || replaces_stored {
-            true => self.old_row(key).map_err(ReadError::into_write_error)?,
-            false => None,
-        };
-        if let Some(lease) = stored.as_ref().and_then(|row| row.meta.lease)
-            && latest.is_none_or(|record| record.meta.lease != Some(lease))
-        {
-            out.remove(&self.attached, format::attached_key(lease, key));
-        }
+        let mut stored = self.replace_stored(before, key, latest)?;
         let mut previous: Option<&Change> = None;
         for change in changes.iter() {
-            if let Some(id) = tracking.id_of(change) {
-                let replaced_length = match previous.map(|previous| &previous.record) {
-                    // Most rows of a busy history are encoded here, without a clone of their record.
-                    Some(Some(record)) if record.value.len() < self.large_value_bytes => {
-                        let row = format::record_value(record.id, record.meta, &record.value);
-                        let length = row.len();
-                        out.insert(&self.past, format::past_key(key, id.version), row);
-                        length
-                    }
-                    buffered => {
-                        let row = buffered
-                            .map_or_else(|| stored.take(), |record| record.clone().map(DataRow::from));
-                        let length = row.as_ref().map_or(0, DataRow::inline_length);
-                        row.map(|row| self.put_past(out, key, id.version, row)).transpose()?;
-                        length
-                    }
-                };
-                history.push((id, ChangeRow::new(key, replaced_length)));
+            let (stored, buffered) =
+                (stored.take(), previous.replace(change).and_then(|one| one.record.as_ref()));
+            let address = stored.as_ref().and_then(DataRow::address);
+            let Some(id) = change.id().filter(|id| history_from.is_some_and(|from| id.version >= from))
+            else {
+                mutant!(ReplacedValueKept => (), else address.into_iter().for_each(|address| self.edit.release(address)));
+                continue;
+            };
+            mutant!(HistoryValueReleased => address.into_iter().for_each(|address| self.edit.release(address)));
+            let replaced_length = match (stored, buffered) {
+                (Some(row), _) => self.put_past_row(key, id.version, &row),
+                (None, Some(record)) => self.put_past(key, id.version, record)?,
+                (None, None) => 0,
+            };
+            history.push((id, ChangeRow::new(key, replaced_length)));
+        }
+        Ok(latest.map_or(Ok(()), |record| self.put(key, record))?)
+    }
+
+    /// Returns the stored row of a key, and deletes the rows that `latest` does not overwrite.
+    fn replace_stored(
+        &mut self,
+        before: &Snapshot,
+        key: &[u8],
+        latest: Option<&Record>,
+    ) -> Result<Option<DataRow>, ApplyError> {
+        let stored = before.get(DATA, key, Access::CACHED, |row| {
+            self.edit.count_replaced(DATA, key, row.len());
+            DataRow::decode(row)
+        });
+        let Some(stored) = stored?.transpose()? else { return Ok(None) };
+        if latest.is_none() {
+            self.edit.delete(DATA, key);
+        }
+        if let Some(lease) = stored.meta.lease {
+            let attached = format::attached_key(lease, key);
+            self.edit.count_replaced(ATTACHED, &attached, 0);
+            if latest.is_none_or(|record| record.meta.lease != Some(lease)) {
+                self.edit.delete(ATTACHED, &attached);
             }
-            previous = Some(change);
         }
-        match latest {
-            Some(record) => self.put(out, key, record)?,
-            None => out.remove(&self.data, key.as_ref()),
+        Ok(Some(stored))
+    }
+
+    /// Adds the current record of a key.
+    pub(crate) fn put(&mut self, key: &[u8], record: &Record) -> tables::Result<()> {
+        if let Some(lease) = record.meta.lease {
+            self.edit.put(ATTACHED, &format::attached_key(lease, key), &[]);
         }
+        self.store_value(record)?.encode(&mut self.row);
+        self.edit.put(DATA, key, &self.row);
         Ok(())
     }
 
-    fn old_row(&self, key: &[u8]) -> Result<Option<DataRow>, ReadError> {
-        match self.rows.peek(key) {
-            // Only the database knows where a large value is.
-            Some(row) if row.value_bytes() < self.large_value_bytes => Ok(row.record.map(DataRow::from)),
-            Some(_) | None => Ok(self.data.get(key)?.map(DataRow::read).transpose()?),
-        }
-    }
-
-    /// Adds the current record of a key to a batch. If its value is large, it goes to a file.
-    pub(super) fn put(&self, out: &mut OwnedWriteBatch, key: &[u8], record: &Record) -> fjall::Result<()> {
-        let Record { id, meta, value, .. } = record;
-        if let Some(lease) = meta.lease {
-            out.insert(&self.attached, format::attached_key(lease, key), []);
-        }
-        if value.len() < self.large_value_bytes {
-            out.insert(&self.data, key, format::record_value(*id, *meta, value));
-            return Ok(());
-        }
-        let pointer = self.values.append(value)?;
-        out.insert(&self.data, key, format::pointer_value(*id, *meta, &pointer));
-        out.insert(&self.places, pointer.place(None).encode(), key);
-        Ok(())
-    }
-
-    /// Adds a row that was replaced at a version to a batch. A value that is in a file stays there.
-    pub(super) fn put_past(
-        &self,
-        out: &mut OwnedWriteBatch,
+    /// Adds a record that was replaced at a version, and returns its [length](DataRow::record_length).
+    pub(crate) fn put_past(
+        &mut self,
         key: &[u8],
         replaced: Version,
-        mut row: DataRow,
-    ) -> fjall::Result<()> {
-        match &row.value {
-            StoredValue::InFile(pointer) => out.remove(&self.places, pointer.place(None).encode()),
-            StoredValue::Inline(value) if value.len() >= self.large_value_bytes => {
-                row.value = StoredValue::InFile(self.values.append(value)?);
+        record: &Record,
+    ) -> tables::Result<usize> {
+        let row = self.store_value(record)?;
+        Ok(self.put_past_row(key, replaced, &row))
+    }
+
+    fn put_past_row(&mut self, key: &[u8], replaced: Version, row: &DataRow<impl AsRef<[u8]>>) -> usize {
+        format::encode_past_key(key, replaced, &mut self.key);
+        row.encode(&mut self.row);
+        self.edit.put(PAST, &self.key, &self.row);
+        row.record_length()
+    }
+
+    pub(crate) fn put_change(&mut self, id: ChangeId, change: &ChangeRow<impl AsRef<[u8]>>) {
+        change.encode(&mut self.row);
+        self.edit.put(CHANGES, &id.to_bytes(), &self.row);
+    }
+
+    /// The row of a record. A large value goes to the value log.
+    fn store_value<'a>(&mut self, record: &'a Record) -> tables::Result<DataRow<&'a [u8]>> {
+        let value = match record.value.len() < self.large_value_bytes {
+            true => StoredValue::Inline(&*record.value),
+            false => {
+                StoredValue::Logged { address: self.edit.append(&record.value)?, checksum: record.checksum() }
             }
-            StoredValue::Inline(_) => {}
-        }
-        if let Some(pointer) = row.pointer() {
-            out.insert(&self.places, pointer.place(Some(replaced)).encode(), key);
-        }
-        out.insert(&self.past, format::past_key(key, replaced), row.encode());
-        Ok(())
+        };
+        Ok(DataRow { id: record.id, meta: record.meta, value })
     }
 }

@@ -1,17 +1,17 @@
 //! Reads the history as changes: those after a version, and those of one key.
 
 use bytes::Bytes;
-use fjall::Readable;
 use quorumkv_kv::{EvaluationError, ResponseBudget};
 use quorumkv_protocol::history::{HistoryPage, HistoryRequest};
 use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{Rejection, Version};
+use quorumkv_tables::Direction;
 
 use super::stored::PastRow;
 use super::{Values, View};
 use crate::batch::Change;
 use crate::error::ReadError;
-use crate::format::{self, ChangeId, ChangeRow, DataRow};
+use crate::format::{self, CHANGES, ChangeId, ChangeRow, DataRow};
 use crate::store::is_key;
 
 /// Why the history cannot be read.
@@ -37,10 +37,9 @@ impl View {
     ) -> Result<impl Iterator<Item = Result<(Version, Bytes), ReadError>>, Rejection> {
         self.check_version(after.next(), self.history_start())?;
         let from = ChangeId::first_of(after.next());
-        let stored = self.snapshot().range(self.store().changes(), from.encode()..).map(|row| {
-            let (key, value) = row.into_inner()?;
-            Ok((ChangeId::decode(&key)?.version, ChangeRow::decode(&value)?.key))
-        });
+        let stored = self.stored_rows(CHANGES, (from.encode(), None));
+        let stored =
+            stored.decoded(|key, value| Ok((ChangeId::decode(key)?.version, ChangeRow::decode(value)?.key)));
         let buffered = self.sources.batches.iter().flat_map(move |handle| {
             let next = move |from| self.store().with_batch(handle, |batch| batch.next_in_history(from));
             std::iter::successors(next(from), move |(id, _)| next(id.next()))
@@ -94,14 +93,12 @@ impl View {
         let buffered = std::iter::successors(self.buffered(key, upto), earlier);
         let buffered = buffered.map(|change| Ok((change.version, change.record.map(DataRow::from))));
 
-        let upto = upto.min(self.sources.checkpoint.stored.version);
+        let upto = upto.min(self.sources.stored.version);
         let newest = self.sources.stored_row(key, upto)?.map(|row| (row.id.version, Some(row)));
-        let past = (compacted <= upto && format::is_tracked(key)).then(|| {
-            let replaced = format::past_key(key, compacted)..=format::past_key(key, upto);
-            self.snapshot().range(self.store().past(), replaced).rev()
-        });
+        let past = (compacted <= upto && format::is_tracked(key))
+            .then(|| self.sources.replaced_rows(key, compacted..=upto, Direction::Descending));
         let mut next_put = newest.as_ref().map(|(version, _)| *version);
-        let past = past.into_iter().flatten().flat_map(move |row| match PastRow::read(row) {
+        let past = past.into_iter().flatten().flat_map(move |row| match row {
             // A row that no put has replaced was deleted.
             Ok(PastRow { replaced, row, .. }) => {
                 let is_deleted = next_put.replace(row.id.version) != Some(replaced);

@@ -1,17 +1,17 @@
 //! Reads the leases of a view and their keys, as they are after its last entry.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use fjall::Readable;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::range::Order;
+use quorumkv_tables::{self as tables, Access};
 
 use super::View;
 use super::overlay::{Layer, overlay};
 use crate::error::ReadError;
-use crate::format;
+use crate::format::{self, ATTACHED, META};
 
 impl View {
     /// The lease, if it exists.
@@ -25,8 +25,10 @@ impl View {
             return Ok(lease);
         }
         let key = format::lease_key(id);
-        let stored = self.snapshot().get(self.store().meta(), &key)?;
-        Ok(stored.map(|value| format::decode_lease(&key, &value)).transpose()?)
+        Ok(self
+            .snapshot()
+            .get(META, &key, Access::CACHED, |value| format::decode_lease(&key, value))?
+            .transpose()?)
     }
 
     /// At most `limit` leases after an id, in the order of their ids.
@@ -35,11 +37,11 @@ impl View {
     /// See [`ReadError`].
     pub fn leases(&self, after: Option<LeaseId>, limit: usize) -> Result<Vec<Lease>, ReadError> {
         let Some(first) = after.map_or(Some(LeaseId::new(0)), successor) else { return Ok(Vec::new()) };
-        let ids = format::lease_key(first)..=format::lease_key(LeaseId::new(u64::MAX));
+        let ids =
+            (format::lease_key(first), Some(tables::successor(&format::lease_key(LeaseId::new(u64::MAX)))));
         let mut leases: Layer<LeaseId, Option<Lease>> =
-            Box::new(self.snapshot().range(self.store().meta(), ids).map(|row| {
-                let (key, value) = row.into_inner()?;
-                let lease = format::decode_lease(&key, &value)?;
+            Box::new(self.stored_rows(META, ids).decoded(|key, value| {
+                let lease = format::decode_lease(key, value)?;
                 Ok((lease.id, Some(Some(lease))))
             }));
         let at = self.applied().version;
@@ -68,13 +70,10 @@ impl View {
         let after = after.unwrap_or_default();
         let after = Bytes::copy_from_slice(&after[..after.len().min(format::MAX_TRACKED_LENGTH)]);
         let end = successor(lease).map(|next| format::attached_key(next, &[]));
-        let bounds = (
-            Bound::Excluded(format::attached_key(lease, &after)),
-            end.map_or(Bound::Unbounded, Bound::Excluded),
-        );
-        let stored = self.snapshot().range(self.store().attached(), bounds);
+        let stored =
+            self.stored_rows(ATTACHED, (tables::successor(&format::attached_key(lease, &after)), end));
         let mut candidates: Layer<Bytes, ()> =
-            Box::new(stored.map(|row| Ok((format::decode_attached_key(&row.key()?)?, Some(())))));
+            Box::new(stored.decoded(|key, _| Ok((format::decode_attached_key(key)?, Some(())))));
         for handle in &self.sources.batches {
             let next = move |key: &Bytes| {
                 self.store().with_batch(handle, |batch| batch.next_attached(lease, key.clone()))

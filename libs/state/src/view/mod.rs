@@ -22,11 +22,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::{Readable, Snapshot};
 use quorumkv_kv::{KeyView, Visitor};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, Rejection, Version};
+use quorumkv_tables::{Access, Direction, Interval, Keyspace, Scan, Snapshot, successor};
 
 pub use history::HistoryError;
 pub use page::Page;
@@ -34,12 +34,9 @@ pub use page::Page;
 use crate::Record;
 use crate::batch::Change;
 use crate::error::ReadError;
-use crate::format::{self, DataRow, Malformed};
-use crate::live::Interval;
+use crate::format::{self, DataRow, META, StoredValue};
 use crate::recent::BatchHandle;
-use crate::store::{Checkpoint, Store, is_key};
-use crate::tombstone_ranges::after;
-use crate::values::Files;
+use crate::store::{Store, is_key};
 use overlay::{Layer, overlay};
 
 /// Keys with their rows; `None` for a key that is deleted.
@@ -55,7 +52,9 @@ pub struct View {
 
 /// What the views of one moment read from. The fields must be dropped in this order.
 struct Sources {
-    checkpoint: Checkpoint,
+    snapshot: Snapshot,
+    /// The last entry in the snapshot.
+    stored: EntryId,
     /// The batches that it lacks, oldest first. The last one may get entries after `applied`.
     batches: Vec<BatchHandle>,
     applied: EntryId,
@@ -70,7 +69,7 @@ struct Sources {
 pub enum Values {
     /// Records have their values.
     Read,
-    /// Records have empty values, and no value file is read.
+    /// Records have empty values, and the value log is not read.
     Omit,
 }
 
@@ -89,25 +88,25 @@ impl std::fmt::Debug for View {
 impl View {
     /// A view of the database alone.
     pub(crate) fn open(store: Arc<Store>) -> Result<Self, ReadError> {
-        let checkpoint = store.checkpoint();
-        let meta = |key| checkpoint.snapshot.get(store.meta(), key);
-        let applied = meta(format::APPLIED)?.ok_or(Malformed("a state without an applied entry"))?;
-        let applied = format::decode_id(&applied)?;
-        let settings = meta(format::SETTINGS)?.map(|row| format::decode_settings(&row)).transpose()?;
-        let settings = settings.unwrap_or_default();
+        let snapshot = store.database().snapshot();
+        let (stored @ applied, _) = format::split_note(snapshot.note())?;
+        let settings = snapshot.get(META, format::SETTINGS, Access::CACHED, format::decode_settings)?;
+        let settings = settings.transpose()?.unwrap_or_default();
         let (batches, complete_from) = (Vec::new(), settings.history.map(|_| settings.compacted));
-        Ok(Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store }))
+        Ok(Self::of(Sources { snapshot, stored, batches, applied, settings, complete_from, store }))
     }
 
     /// A view of the database and of the write buffer.
     pub(crate) fn with_recent(store: Arc<Store>) -> Self {
-        // No move begins or ends under this lock, so the checkpoint lacks at most the batches that are there.
+        // No move begins or ends under this lock, so the snapshot lacks at most the batches that are there.
         let recent = store.read_recent();
-        let checkpoint = store.checkpoint();
-        let (batches, applied) = (recent.share(checkpoint.stored), recent.applied());
+        let snapshot = store.database().snapshot();
+        let (stored, _) =
+            format::split_note(snapshot.note()).expect("the note was checked when it was loaded");
+        let (batches, applied) = (recent.share(stored), recent.applied());
         let (settings, complete_from) = (recent.settings(), recent.complete_from());
         drop(recent);
-        Self::of(Sources { checkpoint, batches, applied, settings, complete_from, store })
+        Self::of(Sources { snapshot, stored, batches, applied, settings, complete_from, store })
     }
 
     fn of(sources: Sources) -> Self {
@@ -188,7 +187,7 @@ impl View {
     /// # Errors
     /// See [`ReadError`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        self.row(key, self.version)?.map(|row| self.files().record(row, Values::Read)).transpose()
+        self.row(key, self.version)?.map(|row| self.record(row, Values::Read)).transpose()
     }
 
     fn row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
@@ -208,7 +207,7 @@ impl View {
     /// The keys of a span with their rows.
     fn rows(&self, span: &Span, order: Order) -> impl Iterator<Item = Result<(Bytes, DataRow), ReadError>> {
         let interval = match span {
-            Span::Key(key) => (key.clone(), Some(after(key))),
+            Span::Key(key) => (key.clone(), Some(successor(key))),
             Span::Range { from, to } => (from.clone(), to.clone()),
         };
         let stored = self.sources.stored_keys(interval.clone(), order, self.version);
@@ -234,15 +233,32 @@ impl View {
     }
 
     fn key_value(&self, key: Bytes, row: DataRow, values: Values) -> Result<KeyValue, ReadError> {
-        Ok(row.meta.item(key, self.files().value(row.value, values)?, row.id.version))
+        Ok(row.meta.item(key, self.value(row.value, values)?, row.id.version))
     }
 
     pub(crate) fn snapshot(&self) -> &Snapshot {
-        &self.sources.checkpoint.snapshot
+        &self.sources.snapshot
     }
 
-    pub(crate) fn files(&self) -> &Files {
-        &self.sources.checkpoint.files
+    /// The stored rows of a keyspace in an interval, in ascending order.
+    fn stored_rows(&self, keyspace: Keyspace, interval: Interval) -> Scan<'_> {
+        self.snapshot().scan(keyspace, interval, Direction::Ascending)
+    }
+
+    /// The record that a row stands for.
+    fn record(&self, row: DataRow, values: Values) -> Result<Record, ReadError> {
+        Ok(Record::new(row.id, self.value(row.value, values)?).with_meta(row.meta))
+    }
+
+    /// The value of a row; nothing if it is omitted.
+    pub(crate) fn value(&self, value: StoredValue, values: Values) -> Result<Bytes, ReadError> {
+        match (value, values) {
+            (_, Values::Omit) => Ok(Bytes::new()),
+            (StoredValue::Inline(value), Values::Read) => Ok(value),
+            (StoredValue::Logged { address, .. }, Values::Read) => {
+                Ok(self.snapshot().value(address, Access::CACHED)?)
+            }
+        }
     }
 
     pub(crate) fn store(&self) -> &Store {

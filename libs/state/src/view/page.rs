@@ -120,7 +120,7 @@ impl View {
         }
         for row in self.rows(&span, Order::Ascending) {
             let (key, row) = row?;
-            if visitor(key, self.files().record(row, values)?).is_break() {
+            if visitor(key, self.record(row, values)?).is_break() {
                 return Ok(true);
             }
         }

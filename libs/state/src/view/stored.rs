@@ -4,25 +4,17 @@
 //! replaced later, if that was written by then. Otherwise it was absent.
 
 use std::iter::Peekable;
-use std::ops::Bound;
-use std::time::Instant;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use fjall::{Guard, Readable};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::Order;
+use quorumkv_tables::{Access, Direction, Interval, successor};
 
 use super::overlay::overlay;
 use super::{Keys, Sources};
 use crate::error::ReadError;
-use crate::format::{self, DataRow};
-use crate::live::{self, Interval, Live};
-use crate::tombstone_ranges::after;
-use crate::tombstone_search::SLOW_STEP;
-
-/// The number of rows of `data` that are first read ahead of `past`, and the most. It doubles in between.
-const FIRST_CHUNK: usize = 4;
-const MAX_CHUNK: usize = 256;
+use crate::format::{self, DATA, DataRow, PAST};
 
 /// After this many rows of one key in `past`, a seek is cheaper than further steps.
 const MAX_STEPS_PER_KEY: usize = 16;
@@ -35,10 +27,9 @@ pub(super) struct PastRow {
 }
 
 impl PastRow {
-    pub(super) fn read(row: Guard) -> Result<Self, ReadError> {
-        let (key, stored) = row.into_inner()?;
-        let (key, replaced) = format::decode_past_key(&key)?;
-        Ok(Self { key, replaced, row: DataRow::read(stored)? })
+    fn decode(key: &[u8], stored: &[u8]) -> Result<Self, ReadError> {
+        let (key, replaced) = format::decode_past_key(key)?;
+        Ok(Self { key, replaced, row: DataRow::decode(stored)? })
     }
 
     fn at(self, version: Version) -> Option<DataRow> {
@@ -49,74 +40,51 @@ impl PastRow {
 impl Sources {
     /// The row of a key at a version.
     pub(super) fn stored_row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
-        match self.checkpoint.snapshot.get(self.store.data(), key)?.map(DataRow::read).transpose()? {
+        match self.snapshot.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()? {
             Some(row) if row.id.version <= at => Ok(Some(row)),
-            _ if at < self.checkpoint.stored.version && format::is_tracked(key) => self.past_row(key, at),
+            _ if at < self.stored.version && format::is_tracked(key) => self.past_row(key, at),
             _ => Ok(None),
         }
     }
 
     fn past_row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
-        let replaced_later =
-            format::past_key(key, at.next())..=format::past_key(key, self.checkpoint.stored.version);
-        let first = self.checkpoint.snapshot.range(self.store.past(), replaced_later).next();
-        Ok(first.map(PastRow::read).transpose()?.and_then(|row| row.at(at)))
+        let first = self.replaced_rows(key, at.next()..=self.stored.version, Direction::Ascending).next();
+        Ok(first.transpose()?.and_then(|row| row.at(at)))
+    }
+
+    /// The rows of a key that were replaced at these versions.
+    pub(super) fn replaced_rows<'a>(
+        &'a self,
+        key: &[u8],
+        versions: RangeInclusive<Version>,
+        direction: Direction,
+    ) -> impl Iterator<Item = Result<PastRow, ReadError>> + use<'a> {
+        let (first, last) = versions.into_inner();
+        let interval = (format::past_key(key, first), Some(successor(&format::past_key(key, last))));
+        self.snapshot.scan(PAST, interval, direction).since(first.get()).decoded(PastRow::decode)
     }
 
     /// The keys of an interval at a version.
     pub(super) fn stored_keys(&self, interval: Interval, order: Order, at: Version) -> Keys<'_> {
-        let mut current = self.current_keys(interval.clone(), order, at);
-        if at >= self.checkpoint.stored.version {
+        let current = Box::new(self.snapshot.scan(DATA, interval.clone(), direction(order)).decoded(
+            move |key, row| {
+                let row = DataRow::decode(row)?;
+                Ok((Bytes::copy_from_slice(key), (row.id.version <= at).then_some(Some(row))))
+            },
+        ));
+        if at >= self.stored.version {
             return current;
         }
-        // `past` is read only as far as `data` was. Its tombstones further on would be passed for every page.
-        let (mut rest, mut size) = (Some(interval), FIRST_CHUNK);
-        let chunks = std::iter::from_fn(move || {
-            let mut interval = rest.take()?;
-            let chunk = Vec::from_iter(current.by_ref().take(size));
-            if let Some(Ok((last, _))) = chunk.get(size - 1) {
-                let (head, tail) = split_after(interval, last, order);
-                (interval, rest) = (head, Some(tail));
-            }
-            size = (2 * size).min(MAX_CHUNK);
-            let past =
-                PastKeys { rows: self.past_rows(&interval, order), sources: self, interval, order, at };
-            Some(overlay(order, Box::new(chunk.into_iter()), Box::new(past)))
-        });
-        Box::new(chunks.flatten())
+        let past =
+            PastKeys { rows: self.past_rows(&interval, order, at), sources: self, interval, order, at };
+        overlay(order, current, Box::new(past))
     }
 
-    /// The keys of `data`. A long search for the next one is reported, so that later scans can skip that gap.
-    fn current_keys(&self, (from, to): Interval, order: Order, at: Version) -> Keys<'_> {
-        let database = (&self.checkpoint.snapshot, self.store.data(), &*self.checkpoint.tombstone_ranges);
-        let mut rows = Live::new(database, (from.clone(), to.clone()), order);
-        let mut previous: Option<Bytes> = None;
-        let mut next = move || -> Result<_, ReadError> {
-            let asked = Instant::now();
-            let row = rows.next().map(Guard::into_inner).transpose()?;
-            if asked.elapsed() > SLOW_STEP {
-                let (found, previous) = (row.as_ref().map(|(key, _)| &**key), previous.as_deref());
-                let (below, above) =
-                    if order == Order::Ascending { (previous, found) } else { (found, previous) };
-                let end = above.or(to.as_deref()).map_or(Bound::Unbounded, Bound::Excluded);
-                self.store.tombstone_ranges().was_slow(&below.map_or_else(|| from.clone(), after), end);
-            }
-            let Some((key, stored)) = row else { return Ok(None) };
-            // The key is copied, because it would keep its whole block in memory, with the small values.
-            let key = previous.insert(Bytes::copy_from_slice(&key)).clone();
-            let row = DataRow::read(stored)?;
-            Ok(Some((key, (row.id.version <= at).then_some(Some(row)))))
-        };
-        Box::new(std::iter::from_fn(move || next().transpose()))
-    }
-
-    fn past_rows(&self, interval: &Interval, order: Order) -> PastRows<'_> {
-        let bounds = format::past_bounds(&interval.0, interval.1.as_deref());
-        let is_empty = matches!(&bounds, (Bound::Included(from), Bound::Excluded(to)) if from >= to);
-        let mut rows = (!is_empty && !live::is_empty(interval))
-            .then(|| self.checkpoint.snapshot.range(self.store.past(), bounds));
+    /// The rows of an interval that were replaced after a version, and perhaps earlier ones.
+    fn past_rows(&self, interval: &Interval, order: Order, at: Version) -> PastRows<'_> {
+        let rows = self.snapshot.scan(PAST, format::past_interval(interval), direction(order));
         let rows: Box<dyn Iterator<Item = _>> =
-            Box::new(std::iter::from_fn(move || live::advance(rows.as_mut()?, order).map(PastRow::read)));
+            Box::new(rows.since(at.next().get()).decoded(PastRow::decode));
         rows.peekable()
     }
 }
@@ -143,8 +111,11 @@ impl PastKeys<'_> {
                 None => return Ok(found),
             }
         }
-        let (_, rest) = split_after(self.interval.clone(), &key, self.order);
-        self.rows = self.sources.past_rows(&rest, self.order);
+        match self.order {
+            Order::Ascending => self.interval.0 = successor(&key),
+            Order::Descending => self.interval.1 = Some(key.clone()),
+        }
+        self.rows = self.sources.past_rows(&self.interval, self.order, self.at);
         self.sources.past_row(&key, self.at)
     }
 }
@@ -158,13 +129,9 @@ impl Iterator for PastKeys<'_> {
     }
 }
 
-/// The part of an interval up to a key in an order, and the rest.
-fn split_after((from, to): Interval, key: &Bytes, order: Order) -> (Interval, Interval) {
+const fn direction(order: Order) -> Direction {
     match order {
-        Order::Ascending => {
-            let next = after(key);
-            ((from, Some(next.clone())), (next, to))
-        }
-        Order::Descending => ((key.clone(), to), (from, Some(key.clone()))),
+        Order::Ascending => Direction::Ascending,
+        Order::Descending => Direction::Descending,
     }
 }

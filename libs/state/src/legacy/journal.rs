@@ -1,6 +1,6 @@
 //! Repairs fjall's journal after a power loss.
 //!
-//! The state is not synced while entries are applied, so the last batches of a journal can reach the disk in
+//! Earlier releases did not sync each batch, so the last batches of a journal can reach the disk in
 //! part and out of order. fjall 3.1 drops a batch that ends too soon. But if a batch has a hole in it, fjall
 //! cannot open the database at all. Everything that was not synced is replayed from our log. So the journal
 //! is cut after its last complete batch, before fjall reads it.
@@ -16,7 +16,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorumkv_wal::is_out_of_space;
@@ -65,30 +64,6 @@ pub(crate) fn repair(database: &Path) -> io::Result<Option<u64>> {
         Ok(last) => Ok(last.trim().parse().ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
-    }
-}
-
-/// The space that the journals of a database take on the disk, in bytes.
-pub(crate) fn disk_bytes(database: &Path) -> io::Result<u64> {
-    // The length would be wrong, because a journal is a sparse file.
-    journals(database)?.iter().map(|path| Ok(fs::metadata(path)?.blocks() * 512)).sum()
-}
-
-/// Empties the journals of a closed database whose memtables were all flushed. fjall itself frees a journal
-/// only when it has grown to 64 MB.
-pub(crate) fn discard(database: &Path) -> io::Result<()> {
-    let mut journals = journals(database)?;
-    let Some(newest) = journals.pop() else { return Ok(()) };
-    // Oldest first, and each durably: a journal without the later ones would bring deleted keys back.
-    for path in journals {
-        fs::remove_file(path)?;
-        File::open(database)?.sync_all()?;
-    }
-    let file = File::options().write(true).open(newest)?;
-    match file.set_len(0) {
-        // The journal is intact.
-        Err(error) if is_out_of_space(&error) => Ok(()),
-        emptied => emptied.and_then(|()| file.sync_all()),
     }
 }
 

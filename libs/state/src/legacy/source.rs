@@ -1,0 +1,144 @@
+//! Reads a database of the formats 2 to 5.
+//!
+//! Its keyspaces have the keys and values of a [snapshot](crate::snapshot), with these differences:
+//!
+//! - `meta` begins with rows that are not replicated. The last of them, `a`, is the last applied entry.
+//! - A record with the flag 0x80 has a pointer in place of its value: the number of a file in `values/` u64, the offset
+//!   u64, the length there u32, the value's length u32, and the CRC32C there u32. Unequal lengths mean LZ4.
+//! - The formats 2 and 3 have neither `past` nor `changes`.
+
+use std::fs::File;
+use std::io;
+use std::ops::Bound;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use bytes::{Buf, Bytes};
+use fjall::{AbstractTree, CompressionType, Database, Guard, KeyspaceCreateOptions};
+use quorumkv_protocol::EntryId;
+use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_server::open_files::file_limit;
+use quorumkv_tables::Keyspace;
+
+use super::foreign_files::HiddenFiles;
+use super::journal;
+use crate::error::OpenStateError;
+use crate::format::{self, CHANGES, ChangeId, DATA, META, Malformed, PAST};
+use crate::max_open_tables;
+use crate::snapshot::StoredRow;
+
+/// The names of the keyspaces, by their numbers.
+const NAMES: [&str; 6] = ["data", "meta", "past", "changes", "attached", "places"];
+
+const APPLIED: &[u8] = b"a";
+const IN_VALUE_FILE: u8 = 0x80;
+const POINTER_LENGTH: usize = 28;
+
+/// Each block is read once.
+const CACHE_BYTES: u64 = 4 << 20;
+
+pub(super) struct Source {
+    database: Database,
+    path: PathBuf,
+    applied: EntryId,
+}
+
+impl Source {
+    /// Opens a database as the earlier release would, but without the worker that writes tables.
+    pub(super) fn open(path: &Path) -> Result<Self, OpenStateError> {
+        let failed = |source| OpenStateError::io(path, source);
+        let last_complete = journal::repair(path).map_err(failed)?;
+        let _strays = HiddenFiles::hide(path)?;
+        let database = Database::builder(path)
+            .cache_size(CACHE_BYTES)
+            .worker_threads_unchecked(0)
+            .journal_compression(CompressionType::None)
+            .max_cached_files(Some(max_open_tables(file_limit())))
+            .open()?;
+        let source = Self { database, path: path.to_owned(), applied: EntryId::ZERO };
+        if last_complete.is_some() {
+            // fjall syncs the journal before it flushes a memtable, so no crash leaves tables ahead of the journal.
+            for name in NAMES {
+                if source.keyspace(name)?.and_then(|keyspace| keyspace.tree.get_highest_persisted_seqno())
+                    > last_complete
+                {
+                    return Err(Malformed("the synced part of the journal").into());
+                }
+            }
+            journal::cut_is_checked(path).map_err(failed)?;
+        }
+        let applied = source.keyspace(NAMES[META.0])?.map(|meta| meta.get(APPLIED)).transpose()?.flatten();
+        let applied = applied.ok_or(Malformed("a database without an applied entry"))?;
+        Ok(Self { applied: format::decode_id(&applied)?, ..source })
+    }
+
+    pub(super) const fn applied(&self) -> EntryId {
+        self.applied
+    }
+
+    /// The rows of a keyspace after a key, without the history that is dead under these settings.
+    pub(super) fn rows(
+        &self,
+        keyspace: Keyspace,
+        after: Option<Vec<u8>>,
+        settings: ClusterSettings,
+    ) -> Result<impl Iterator<Item = Result<StoredRow, OpenStateError>>, OpenStateError> {
+        let after = after.or_else(|| (keyspace == META).then(|| APPLIED.to_vec()));
+        let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let rows = self.keyspace(NAMES[keyspace.0])?.map(|handle| handle.range(bounds));
+        Ok(rows.into_iter().flatten().filter_map(move |row| self.decode(keyspace, row, settings).transpose()))
+    }
+
+    fn decode(
+        &self,
+        keyspace: Keyspace,
+        row: Guard,
+        settings: ClusterSettings,
+    ) -> Result<Option<StoredRow>, OpenStateError> {
+        let (key, value) = row.into_inner()?;
+        let changed = match keyspace {
+            PAST => Some(format::decode_past_key(&key)?.1),
+            CHANGES => Some(ChangeId::decode(&key)?.version),
+            _ => None,
+        };
+        if changed.is_some_and(|version| settings.history.is_none() || version < settings.compacted) {
+            return Ok(None);
+        }
+        let has_pointer =
+            matches!(keyspace, DATA | PAST) && value.first().is_some_and(|flags| flags & IN_VALUE_FILE != 0);
+        let value = if has_pointer { self.resolve(&value)? } else { Bytes::from_owner(value) };
+        Ok(Some(StoredRow::decode(keyspace, Bytes::from_owner(key), value, self.applied)?))
+    }
+
+    /// Replaces the pointer at the end of a record with its value.
+    fn resolve(&self, record: &[u8]) -> Result<Bytes, OpenStateError> {
+        let parts = record.split_last_chunk::<POINTER_LENGTH>();
+        let Some(([flags, header @ ..], pointer)) = parts else { return Err(Malformed("a pointer").into()) };
+        let mut pointer = &pointer[..];
+        let (path, offset) =
+            (self.path.join("values").join(pointer.get_u64().to_string()), pointer.get_u64());
+        let (length, value_length, checksum) = (pointer.get_u32(), pointer.get_u32(), pointer.get_u32());
+        let damaged = |problem| OpenStateError::Damaged { path: path.clone(), problem };
+        let mut value = vec![0; length as usize];
+        File::open(&path).and_then(|file| file.read_exact_at(&mut value, offset)).map_err(
+            |error| match error.kind() {
+                io::ErrorKind::NotFound => damaged("it is missing"),
+                io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
+                _ => fjall::Error::Io(error).into(),
+            },
+        )?;
+        if crc32c::crc32c(&value) != checksum {
+            return Err(damaged("a value does not match its checksum"));
+        }
+        if length != value_length {
+            value = lz4_flex::block::decompress(&value, value_length as usize)
+                .map_err(|_| damaged("a value is malformed"))?;
+        }
+        Ok([&[flags & !IN_VALUE_FILE], header, &value].concat().into())
+    }
+
+    fn keyspace(&self, name: &str) -> fjall::Result<Option<fjall::Keyspace>> {
+        let exists = self.database.keyspace_exists(name);
+        exists.then(|| self.database.keyspace(name, KeyspaceCreateOptions::default)).transpose()
+    }
+}
