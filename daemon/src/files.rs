@@ -11,13 +11,13 @@ use quorumkv_server::open_files::file_limit;
 pub(crate) const NODES: usize = 32;
 
 /// Files for the log, the links to other nodes, ZooKeeper, health and metrics, and those that the state opens
-/// briefly during compactions.
+/// briefly during merges.
 const OWN: usize = 64;
 
 /// The parts of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Shares {
-    /// Tables that the state keeps open. A node that is being restored has two states.
+    /// Tables that the state keeps open. They count twice, because readers may hold on to a replaced database.
     state: usize,
     /// Connections without a handshake, or that are being refused.
     handshakes: usize,

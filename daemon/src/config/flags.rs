@@ -90,6 +90,9 @@ pub struct Flags {
     /// Size of a log segment, in KiB [default: 32768]
     #[arg(long, value_name = "KIB")]
     pub log_segment_kib: Option<u64>,
+    /// Size of the state's write buffer and of its files of values, in KiB [default: 8192]
+    #[arg(long, value_name = "KIB")]
+    pub state_file_kib: Option<u64>,
     /// The disk counts as full with less free space than this, in MiB [default: 256]
     #[arg(long, value_name = "MIB")]
     pub min_free_mib: Option<u64>,

@@ -27,6 +27,7 @@ max-connections = 10
 cache-mib = 64
 log-retain-kib = 65536
 log-segment-kib = 32768
+state-file-kib = 8192
 min-free-mib = 256
 log = "info"
 log-format = "json"
@@ -46,12 +47,19 @@ fn settings_file() {
         for time in [config.heartbeat, config.failover_timeout, config.read_timeout, config.session_timeout] {
             assert!(!time.is_zero() && time <= Duration::from_secs(86_400), "{time:?}");
         }
-        let given = [flags.cache_mib, flags.min_free_mib, flags.log_retain_kib, flags.log_segment_kib];
+        let given = [
+            flags.cache_mib,
+            flags.min_free_mib,
+            flags.log_retain_kib,
+            flags.log_segment_kib,
+            flags.state_file_kib,
+        ];
         let bytes = [
             config.cache_bytes >> 20,
             config.min_free_bytes >> 20,
             config.log_retain_bytes >> 10,
             config.log_segment_bytes >> 10,
+            config.state_file_bytes >> 10,
         ];
         for (given, bytes) in given.into_iter().zip(bytes) {
             assert!(given.is_none_or(|given| given == bytes), "{given:?} became {bytes}");

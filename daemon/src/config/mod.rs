@@ -71,6 +71,8 @@ pub struct Config {
     pub log_retain_bytes: u64,
     /// The size of a log segment in bytes.
     pub log_segment_bytes: u64,
+    /// The size of the state's write buffer and of its files of values, in bytes.
+    pub state_file_bytes: u64,
     /// Writes are refused when the disk has fewer free bytes than this.
     pub min_free_bytes: u64,
     /// The web console.
@@ -170,6 +172,8 @@ impl Config {
         let log_segment_kib = flags.log_segment_kib.unwrap_or(32 << 10);
         // Every entry within the native limits fits, so that no spare segment has to be enlarged for it.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
+        let state_file_kib = flags.state_file_kib.unwrap_or(quorumkv_state::FILE_BYTES >> 10);
+        in_range("state-file-kib", "16 to 65536", (16..=64 << 10).contains(&state_file_kib))?;
         let pod = flags.pod_host.as_deref().map(str::parse::<PodName>).transpose()?;
         let advertise = advertise(flags.advertise.clone(), pod.as_ref(), host, port)?;
         let etcd = EtcdConfig::from_flags(&flags, &common, admin_port, &advertise)?;
@@ -194,6 +198,7 @@ impl Config {
             cache_bytes: amount("cache-mib", flags.cache_mib, default_cache_mib(usable_bytes))? << 20,
             log_retain_bytes: amount("log-retain-kib", flags.log_retain_kib, 64 << 10)? << 10,
             log_segment_bytes: log_segment_kib << 10,
+            state_file_bytes: state_file_kib << 10,
             min_free_bytes: amount("min-free-mib", flags.min_free_mib, 256)? << 20,
             console,
             etcd,

@@ -76,6 +76,9 @@ fn invalid_input_is_refused_with_a_remedy() {
         error(&["--data-dir", "d", "--failover-timeout", "150ms"]).contains("at least twice --heartbeat")
     );
     assert!(error(&["--data-dir", "d", "--cluster-size", "0"]).contains("1 to 64"));
+    for kib in ["15", "65537"] {
+        assert!(error(&["--data-dir", "d", "--state-file-kib", kib]).contains("16 to 65536"), "{kib}");
+    }
 }
 
 #[test]

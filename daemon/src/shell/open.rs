@@ -47,8 +47,9 @@ pub(super) fn open(
     // How many voters there are, as far as it is known. The state knows it better than the membership with
     // which the node began.
     let voters = Cell::new(first);
+    let state_options = Options::with_cache(config.cache_bytes).with_file_bytes(config.state_file_bytes);
     let open = |data_dir: &DataDir| {
-        let state = open_state(&data_dir.state(), &data_dir.log(), Options::with_cache(config.cache_bytes))?;
+        let state = open_state(&data_dir.state(), &data_dir.log(), state_options)?;
         if !state.configuration().voters.is_empty() {
             voters.set(Some(state.configuration().voters.len()));
         }

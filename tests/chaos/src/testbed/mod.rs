@@ -56,6 +56,8 @@ impl Testbed {
             // Small, so that segments come and go, and a node that lags far needs a snapshot.
             "--log-segment-kib=16384".to_owned(),
             "--log-retain-kib=1024".to_owned(),
+            // Merges, cleaning and checkpoints happen all the time.
+            "--state-file-kib=16".to_owned(),
             "--cache-mib=8".to_owned(),
             "--read-timeout=10s".to_owned(),
         ];
