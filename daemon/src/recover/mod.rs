@@ -83,10 +83,21 @@ pub enum RecoverError {
         /// The reason.
         source: OpenStateError,
     },
-    /// A directory that cannot be written cannot be copied either.
+    /// The copy of an earlier release's state cannot be converted.
     #[error(
-        "{path} is read-only or on a full disk, and its state cannot be copied to {scratch}: {source}; the copy needs free space at --to, \
+        "converting a copy of the state in {path} needs about {mib} MiB of free space beside that copy: provide it at --to, \
          or with --dry-run in TMPDIR"
+    )]
+    NoSpaceToConvert {
+        /// The data directory.
+        path: PathBuf,
+        /// The estimated size of the converted state.
+        mib: u64,
+    },
+    /// A directory that cannot be opened in place cannot be copied either.
+    #[error(
+        "{path} is read-only, on a full disk or of an earlier release, and its state cannot be copied to {scratch}: {source}; \
+         the copy needs free space at --to, or with --dry-run in TMPDIR"
     )]
     Copy {
         /// The data directory.

@@ -8,7 +8,7 @@ use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
-use quorumkv_state::{Options, State};
+use quorumkv_state::{OpenStateError, Options, State};
 use quorumkv_wal as wal;
 
 use super::RecoverError;
@@ -19,8 +19,8 @@ use crate::storage::{entry_id, epoch, read_entries};
 /// The bytes of the log to read at once.
 const READ_BYTES: u64 = 4 << 20;
 
-/// The data of one node. None of it is changed, except for the torn end that a crash may have left in the
-/// state's journal.
+/// The data of one node. None of it is changed, except that the state's files from after its last checkpoint
+/// are removed.
 #[derive(Debug)]
 pub(super) struct Survivor {
     pub(super) path: PathBuf,
@@ -52,17 +52,23 @@ pub(super) struct Survivor {
 
 impl Survivor {
     /// Opens a directory. With `force`, a damaged state is used as far as it can be read. A directory that
-    /// cannot be written is copied into `scratch`.
+    /// cannot be written is copied into `scratch`. So is one of an earlier release, which must stay able to open it.
     pub(super) fn open(path: &Path, force: bool, scratch: &Path) -> Result<Self, RecoverError> {
         if !path.join("node.json").is_file() {
             return Err(RecoverError::NoDataDir(path.to_owned()));
         }
-        let copy = (!is_writable(path)).then(|| WorkingCopy::make(path, scratch)).transpose()?;
+        let needs_copy = !is_writable(path) || State::needs_conversion(&path.join("state"));
+        let copy = needs_copy.then(|| WorkingCopy::make(path, scratch)).transpose()?;
         let data_dir = DataDir::open(copy.as_ref().map_or(path, WorkingCopy::path))?;
         let identity = data_dir.identity().clone();
         let membership = identity.membership.ok_or_else(|| RecoverError::NoCluster(path.to_owned()))?;
-        let state = State::open(&data_dir.state(), Options::default())
-            .map_err(|source| RecoverError::State { path: path.to_owned(), source })?;
+        let state = State::open(&data_dir.state(), Options::default()).map_err(|source| match source {
+            // The advice to leave the directory out would lose data that is intact.
+            OpenStateError::NoSpaceToConvert { needed } => {
+                RecoverError::NoSpaceToConvert { path: path.to_owned(), mib: needed.div_ceil(1 << 20) }
+            }
+            source => RecoverError::State { path: path.to_owned(), source },
+        })?;
         let state_doubt = match check_state(path, &state) {
             Err(RecoverError::Damaged { what, .. }) if force => Some(what),
             checked => checked.map(|()| None)?,

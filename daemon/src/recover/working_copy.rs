@@ -1,4 +1,4 @@
-//! Makes a directory usable that cannot be written, such as one on a disk that has turned read-only.
+//! Makes a directory usable that cannot or must not be written: its disk is read-only, or its release is earlier.
 //!
 //! The state's database cannot be opened without writing to it, so it is copied. The log is read in place.
 
@@ -13,10 +13,10 @@ use tempfile::TempDir;
 
 use super::RecoverError;
 
-/// The free space that opening a state may need, for its journal and its tables.
+/// The free space that opening a state may need.
 const MIN_FREE_BYTES: u64 = 16 << 20;
 
-/// The bytes to copy at once. A block of zeros is skipped, because journals are long and sparse.
+/// The bytes to copy at once. A block of zeros is skipped, because the journals of earlier releases are sparse.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// A data directory with a copy of another one's identity and state. Dropping it removes the copy.
