@@ -30,26 +30,32 @@ def addresses(cluster: Store) -> list[str]:
     return [url.removeprefix("http://") for url in cluster.urls()]
 
 
+def bench_command(cluster: Store, name: str, *options: object, timeout: str = "60s") -> list[str]:
+    options += ("--etcd", ",".join(addresses(cluster)), "--timeout", timeout, "-o", "json")
+    return [str(cluster.kvctl_program), "bench", "etcd", name, *map(str, options)]
+
+
 def command(cluster: Store, name: str, sizes: argparse.Namespace, timeout: str) -> list[str]:
     options = ["--clients", sizes.clients, "--seconds", sizes.seconds, "--value-size", sizes.value_size]
     if name == "list":
         options += ["--keys", sizes.keys, "--page", sizes.page, "--rate", sizes.rate]
-    options += ["--etcd", ",".join(addresses(cluster)), "--timeout", timeout, "-o", "json"]
-    return [str(cluster.kvctl_program), "bench", "etcd", name, *map(str, options)]
+    return bench_command(cluster, name, *options, timeout=timeout)
 
 
-def run_load(cluster: Store, name: str, sizes: argparse.Namespace) -> Figures:
-    """kvctl's figures, and for a rate the processor time that the nodes spend on an operation."""
+def run_load(cluster: Store, arguments: list[str], seconds: int) -> Figures:
+    """kvctl's figures. A rate also has an operation's processor time on all nodes, and its written bytes on one."""
     watch = Watch(cluster.servers())
     watch.start()
-    done = subprocess.run(command(cluster, name, sizes, "60s"), stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(arguments, stdout=subprocess.PIPE, text=True, check=False)
     ended = time.monotonic()
     watch.ended.set()
     if done.returncode != 0:
-        sys.exit(f"bench: {name} failed on {cluster.name}")
+        sys.exit(f"bench: {' '.join(arguments)} failed on {cluster.name}")
     figures: Figures = json.loads(done.stdout)
-    if (used := watch.between(ended - sizes.seconds, ended)) and figures.get("ops_per_s"):
-        figures["server_us"] = round(1e6 * used["cpu"] / used["at"] / figures["ops_per_s"], 1)
+    if (used := watch.between(ended - seconds, ended)) and figures.get("ops_per_s"):
+        operations = used["at"] * figures["ops_per_s"]
+        figures["server_us"] = round(1e6 * used["cpu"] / operations, 1)
+        figures["node_disk_bytes"] = round(used["disk"] / operations / cluster.nodes)
         figures["memory_mib"] = round(used["memory"] / 2**20)
     return figures
 
@@ -97,7 +103,10 @@ def measure(system: type[Store], name: str, data: str, sizes: argparse.Namespace
     """Runs one load on a new cluster. Only this system runs meanwhile."""
     with system(data) as cluster:
         leader(cluster, list(range(cluster.nodes)))
-        figures = kill_leaders(cluster, sizes) if name == "failover" else run_load(cluster, name, sizes)
+        if name == "failover":
+            figures = kill_leaders(cluster, sizes)
+        else:
+            figures = run_load(cluster, command(cluster, name, sizes, "60s"), sizes.seconds)
     print(f"{name} on {cluster.name}: {json.dumps(figures)}", file=sys.stderr)
     return figures
 
@@ -109,6 +118,16 @@ def speeds(results: dict[str, Figures]) -> Figures:
         for name, figures in results.items()
         if name != "failover"
     }
+
+
+def show_costs(name: str, kvd: Figures, etcd: Figures) -> None:
+    print(f"\n| For each {name} | kvd | etcd |\n|---|---:|---:|")
+    for member, title in (
+        ("server_us", "µs of processor time on all nodes"),
+        ("node_disk_bytes", "bytes written on one node"),
+        ("p99_ms", "ms, 99th percentile"),
+    ):
+        print(f"| {title} | {kvd[member]:,.0f} | {etcd[member]:,.0f} |")
 
 
 def show_failovers(kvd: Figures, etcd: Figures) -> None:
@@ -146,6 +165,9 @@ def main() -> None:
     ]
     if rows := [row for row in rows if row.load in kvd]:
         show(rows, speeds(kvd), speeds(etcd))
+    for name in ("put", "txn"):
+        if name in kvd:
+            show_costs(name, kvd[name], etcd[name])
     if "failover" in kvd:
         show_failovers(kvd["failover"], etcd["failover"])
 

@@ -165,18 +165,27 @@ def show(results: dict[str, Result], etcd: Result) -> None:
         print(f"| {' | '.join(row)} |")
 
 
+def add_kubernetes_option(parser: argparse.ArgumentParser) -> None:
+    def programs(text: str) -> Path:
+        if not Path(text, "kube-apiserver").is_file():
+            raise argparse.ArgumentTypeError(f"{text} lacks kube-apiserver: `scripts/test kubernetes` installs it")
+        return Path(text).resolve()
+
+    installed = os.environ.get("KV_TEST_KUBERNETES", str(TARGET.parent / "kubernetes-1.34/bin"))
+    parser.add_argument(
+        "--kubernetes", type=programs, default=installed, metavar="DIR", help="its programs (those of scripts/test)"
+    )
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = new_parser("kubernetes", __doc__, seconds=15)
     add = parser.add_argument
-    installed = os.environ.get("KV_TEST_KUBERNETES", TARGET.parent / "kubernetes-1.34/bin")
-    add("--kubernetes", type=Path, default=installed, metavar="DIR", help="its programs (those of scripts/test)")
+    add_kubernetes_option(parser)
     add("--nodes", type=count, default=200, metavar="N", help="of Kubernetes (200)")
     add("--deployments", type=count, default=10, metavar="N", help=f"of {PODS_PER_DEPLOYMENT} pods, per round (10)")
     add("--rounds", type=count, default=6, metavar="N", help="of the load (6)")
     sizes = choose_programs(parser)
     require_etcd()
-    if not (sizes.kubernetes / "kube-apiserver").is_file():
-        parser.error(f"{sizes.kubernetes} lacks kube-apiserver: `scripts/test kubernetes` installs it")
     if sizes.deployments * PODS_PER_DEPLOYMENT * 2 > sizes.nodes * 110:
         parser.error("the pods of two rounds must fit on the nodes, 110 on each")
     return sizes

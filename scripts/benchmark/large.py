@@ -6,19 +6,20 @@ step. Run it with a tenth of the keys too: no time may grow faster than the data
 
 import argparse
 import json
+import os
 import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from builds import CLIENTS
 from growth import follower
 from measure import fill, load, number_after, sample
-from runs import choose_programs, count, new_parser, scratch
+from runs import choose_programs, count, earlier_build, new_parser, scratch
 from size import metric
 from systems import Cluster, Kvd, address
 
@@ -46,7 +47,13 @@ def run(*command: str | Path) -> str:
 
 
 def gigabytes(path: Path) -> float:
-    return int(run("du", "--summarize", "--block-size=1", path).split()[0]) / 1e9
+    """The space that a file or directory takes. A running node may remove files meanwhile, which `du` would fail on."""
+    blocks = {}
+    for file in (path, *(Path(parent, name) for parent, _, names in os.walk(path) for name in names)):
+        with suppress(FileNotFoundError):
+            status = file.stat()
+            blocks[status.st_ino] = status.st_blocks
+    return sum(blocks.values()) * 512 / 1e9
 
 
 def peak_mib(cluster: Kvd) -> float:
@@ -106,7 +113,7 @@ def measure(data: Path, sizes: argparse.Namespace) -> None:
     workload = ["--keys", str(sizes.keys), "--value-size", str(sizes.value_size)]
     backup = data / "backup.jsonl"
     with Kvd(str(data)) as cluster:
-        run(cluster.kvctl_program, "-e", cluster.endpoints(), "history", "on")
+        cluster.kvctl_output("history", "on")
         write_all(cluster, sizes.keys, workload)
         rates(cluster, sizes.seconds, workload)
         restarts(cluster, workload)
@@ -114,7 +121,7 @@ def measure(data: Path, sizes: argparse.Namespace) -> None:
         # The backup takes its place on the disk.
         erase(cluster, follower(cluster))
         with timed("backup"):
-            run(cluster.kvctl_program, "-e", cluster.endpoints(), "backup", backup)
+            cluster.kvctl_output("backup", str(backup))
         report("backup file", peak_mib=peak_mib(cluster), gigabytes=gigabytes(backup))
     with timed("restore"):
         restored = run(Cluster.programs / "kvd", "restore", backup, "--to", data / "restored")
@@ -126,7 +133,9 @@ def main() -> None:
     parser = new_parser("large", __doc__, seconds=20)
     parser.add_argument("--keys", type=count, default=10_000_000, metavar="N", help="the number of keys (10000000)")
     parser.add_argument("--value-size", type=count, default=2000, metavar="B", help="bytes in a value (2000)")
+    parser.add_argument("--servers", type=earlier_build, metavar="OLD", help="has kvd and keeperd to measure (DIR)")
     sizes = choose_programs(parser)
+    Cluster.programs = sizes.servers or Cluster.programs
     with scratch() as data:
         measure(Path(data), sizes)
 

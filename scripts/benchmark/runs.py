@@ -68,6 +68,13 @@ def count(text: str) -> int:
     return int(text)
 
 
+def earlier_build(text: str) -> Path:
+    """A directory with the servers of another build."""
+    if missing := [name for name in ("kvd", "keeperd") if not Path(text, name).is_file()]:
+        raise argparse.ArgumentTypeError(f"{text} lacks {', '.join(missing)}")
+    return Path(text).resolve()
+
+
 def build(*programs: str) -> None:
     """Builds these programs with the profile `dist`."""
     command = ["cargo", "build", "--profile=dist", "--locked", "--quiet"]

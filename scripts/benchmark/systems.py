@@ -138,6 +138,13 @@ class Kvd(Cluster):
         command: list[str | Path] = [self.kvctl_program, "-e", self.endpoints(), *arguments]
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
+    def kvctl_output(self, *arguments: str) -> str:
+        """Ends the run if the command fails."""
+        done = self.kvctl(*arguments)
+        if done.returncode != 0:
+            sys.exit(f"bench: kvctl {' '.join(arguments)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
     def wait_until_well(self, seconds: float = 60) -> None:
         deadline = time.monotonic() + seconds
         while (status := self.kvctl("status")).returncode != 0:
@@ -280,6 +287,8 @@ class Etcd(Cluster):
         command += ["--log-level", "warn", "--listen-client-urls", client, "--advertise-client-urls", client]
         command += ["--listen-peer-urls", peer(port), "--initial-advertise-peer-urls", peer(port)]
         command += ["--initial-cluster", members, "--initial-cluster-state", "new"]
+        # Puts of long values reach the default of 2 GiB within a measurement.
+        command += ["--quota-backend-bytes", str(8 * 2**30)]
         self.run(str(port), command)
 
 
