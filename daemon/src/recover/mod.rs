@@ -212,6 +212,7 @@ impl RecoverError {
             | Self::Quorum { .. } => 4,
             Self::DataDir(_)
             | Self::State { .. }
+            | Self::NoSpaceToConvert { .. }
             | Self::Copy { .. }
             | Self::Log { .. }
             | Self::Backup { .. }
