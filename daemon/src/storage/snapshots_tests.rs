@@ -9,7 +9,7 @@ fn id_at(version: u64) -> EntryId {
     EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version))
 }
 
-/// Puts a hundred kilobytes with each entry, in values so small that they go into the database.
+/// Puts a hundred kilobytes with each entry.
 fn put_until(state: &State, last: u64) {
     for version in state.applied().version.get() + 1..=last {
         let put = |part| {
@@ -25,7 +25,7 @@ fn put_until(state: &State, last: u64) {
 
 #[test]
 #[ignore = "needs root: scripts/test mounts"]
-fn a_replica_that_is_restored_from_a_failed_database_does_not_keep_it_closed() {
+fn a_restore_continues_after_a_failed_write_and_does_not_hold_up_the_next() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = Disk::mount(&dir.path().join("disk")).expect("a disk: that needs root and /dev/fuse");
     let state = State::open(disk.path(), Options::default()).expect("open the state");
@@ -38,10 +38,9 @@ fn a_replica_that_is_restored_from_a_failed_database_does_not_keep_it_closed() {
     state.maintain_disk_space();
     disk.heal();
     state.move_to_database().expect("nothing has failed permanently");
-    assert!(state.is_reopen_pending(), "the snapshot is open");
+    assert!(!state.view().expect("view").has_recent());
     let resume =
         SnapshotPosition { snapshot: first.position.snapshot, cursor: first.next.expect("there is more") };
     let other = snapshots.chunk(NodeId::new(7), Some(&resume)).expect("a chunk");
-    assert_eq!(other.position.snapshot, id_at(21), "it begins with another snapshot");
-    assert!(!state.is_reopen_pending() && !state.view().expect("view").has_recent());
+    assert_eq!((&other.position, resume.snapshot), (&resume, id_at(20)));
 }

@@ -9,7 +9,7 @@ use tempfile::tempdir;
 use super::*;
 use crate::{SnapshotSource, Staging, format};
 
-fn user_row(name: &str, version: u64) -> Row {
+pub(super) fn user_row(name: &str, version: u64) -> Row {
     let version = Version::new(version);
     Row { version, created: version, record: AccessRecord::User(User::new(name)) }
 }

@@ -61,6 +61,7 @@ fn what_is_not_in_the_database_yet_is_read_like_the_rest() {
         }
     }
     Model::at(300).check(&state);
+    state.persist().expect("persist");
     drop(state);
     Model::at(300).check(&open(dir.path()));
 }
@@ -86,9 +87,7 @@ fn what_is_replaced_again_and_again_is_moved_in_the_end() {
         let effects = vec![put("one", vec![b'v'; 100])];
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
     }
-    let copied = dir.path().join("copy");
-    copy(&path, &copied);
-    let applied = open(&copied).applied().version.get();
+    let applied = state.store().stored().version.get();
     assert!((500..1000).contains(&applied), "{applied} of 1000 are in the database");
 }
 
@@ -97,90 +96,57 @@ fn a_copy_taken_at_any_moment_is_consistent() {
     let dir = tempdir().expect("a directory");
     let state = open(&dir.path().join("state"));
     for (round, batch) in entries(1..=300).chunks(50).enumerate() {
+        let durable = state.persist().expect("persist");
         apply_and_move(&state, batch);
         let copied = dir.path().join(format!("copy-{round}"));
         copy(&dir.path().join("state"), &copied);
-        Model::at(state.applied().version.get()).check(&open(&copied));
+        let copied = open(&copied);
+        assert!([durable, state.applied()].contains(&copied.applied()));
+        Model::at(copied.applied().version.get()).check(&copied);
     }
 }
 
 #[test]
 fn a_batch_that_was_written_in_part_is_not_there() {
     let dir = tempdir().expect("a directory");
-    let path = dir.path().join("state");
-    let state = open(&path);
-    let length = || {
-        let journal = fs::read(path.join("state-1/0.jnl")).expect("read the journal");
-        journal.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
-    };
-    apply_and_move(&state, &entries(1..=20));
-    let before = length();
-    apply_and_move(&state, &entries(21..=30));
-    let after = length();
-    assert!(after > before + 1000, "what was applied is in the journal");
-    for (round, cut) in (before..after).step_by(97).enumerate() {
-        let copied = dir.path().join(format!("copy-{round}"));
-        copy(&path, &copied);
-        let journal = fs::File::options().write(true).open(copied.join("state-1/0.jnl")).expect("open");
-        journal.set_len(cut as u64).expect("cut the journal");
-        Model::at(20).check(&open(&copied));
-        fs::remove_dir_all(copied).expect("remove the copy");
+    let state = open(dir.path());
+    state.apply(&entries(1..=20)).expect("apply");
+    state.persist().expect("persist");
+    let before = table_files(&state);
+    state.gather(&[write_entry(21, vec![put("key", noise(20_000))], Outcome::Applied)]);
+    state.move_ignoring_space().expect("move");
+    let new = table_files(&state).into_iter().find(|table| !before.contains(table)).expect("a new table");
+    let content = fs::read(&new).expect("read");
+    drop(state);
+    for cut in (0..content.len()).step_by(997).chain([content.len()]) {
+        fs::write(&new, &content[..cut]).expect("write");
+        Model::at(20).check(&open(dir.path()));
+        assert!(!new.exists());
     }
-}
-
-/// A power loss can leave a hole in a journal that was not synced, where pages of it were never written.
-#[test]
-fn a_hole_in_the_journal_leaves_an_earlier_state() {
-    let dir = tempdir().expect("a directory");
-    let path = dir.path().join("state");
-    let state = open(&path);
-    for batch in entries(1..=60).chunks(10) {
-        apply_and_move(&state, batch);
-    }
-    let copied = dir.path().join("copy");
-    copy(&path, &copied);
-    let journal = copied.join("state-1/0.jnl");
-    let good = fs::read(&journal).expect("read the journal");
-    let end = good.iter().rposition(|byte| *byte != 0).expect("something is written") + 1;
-    let sealed = 200;
-    let mut found = BTreeMap::new();
-    for hole in (sealed..end).step_by(300) {
-        let mut damaged = good[..end].to_vec();
-        damaged[hole..end.min(hole + 512)].fill(0);
-        fs::remove_dir_all(&copied).expect("remove the copy");
-        copy(&path, &copied);
-        fs::write(&journal, damaged).expect("write the journal");
-        let state = open(&copied);
-        let applied = state.applied().version.get();
-        Model::at(applied).check(&state);
-        *found.entry(applied).or_insert(0) += 1;
-        if applied < 60 {
-            apply_and_move(&state, &entries(applied + 1..=60));
-        }
-        drop(state);
-        Model::at(60).check(&open(&copied));
-    }
-    assert!(found.len() >= 5, "{found:?}");
 }
 
 #[test]
 fn damage_to_what_was_synced_is_found() {
     let dir = tempdir().expect("a directory");
-    let state = open_with_tables_only(dir.path());
-    for version in 1..=40 {
-        let effects = vec![put(format!("key-{version}"), vec![7; 1 << 20])];
-        state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
-    }
+    let state = open(dir.path());
+    state.apply(&entries(1..=20)).expect("apply");
     state.persist().expect("persist");
     drop(state);
-    let journal = dir.path().join("state-1/0.jnl");
-    let mut damaged = fs::read(&journal).expect("read the journal");
-    damaged[3 << 20] ^= 1;
-    fs::write(&journal, damaged).expect("write the journal");
-    for start in 1..=3 {
-        let opened = State::open(dir.path(), options());
-        assert!(matches!(opened, Err(OpenStateError::Content(_))), "start {start}: {opened:?}");
+    let manifest = dir.path().join("state-1/MANIFEST");
+    let good = fs::read(&manifest).expect("read");
+    for at in (0..good.len()).step_by(7) {
+        let mut changed = good.clone();
+        changed[at] ^= 1;
+        for damaged in [&changed, &good[..at]] {
+            fs::write(&manifest, damaged).expect("write");
+            for start in 1..=2 {
+                let error = State::open(dir.path(), options()).expect_err("it is damaged");
+                assert!(error.is_damage(dir.path()), "byte {at}, start {start}: {error}");
+            }
+        }
     }
+    fs::write(&manifest, good).expect("write");
+    Model::at(20).check(&open(dir.path()));
 }
 
 #[test]
@@ -193,13 +159,14 @@ fn keys_and_values_may_be_as_large_as_the_limits() {
     state.apply(&[write_entry(1, vec![put(key.clone(), value)], Outcome::Applied)]).expect("apply");
     apply_and_move(&state, &[write_entry(2, vec![put("small", "")], Outcome::Applied)]);
     assert_eq!(state.get(&key).expect("get"), expected);
+    state.persist().expect("persist");
     drop(state);
     let state = open(dir.path());
     assert_eq!(state.get(&key).expect("get"), expected);
     assert_eq!(state.get(b"small").expect("get"), Some(Record::new(id_at(2), Bytes::new())));
     let page = state.view().expect("view").scan(&key, None, 10, 1).expect("scan");
     assert_eq!(page.items.into_iter().map(|(_, record)| record).next(), expected);
-    // Entries fill the memtable, so that the large ones move to a table and are read from there.
+    // Further entries make merges copy the large key.
     for version in 3..=40 {
         let effects = vec![put(format!("filler-{version}"), vec![7; 1 << 20])];
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
@@ -251,20 +218,20 @@ fn damage_to_the_directory_is_found() {
     drop(open(dir.path()));
     let current = dir.path().join("CURRENT");
     let good = fs::read_to_string(&current).expect("read");
-    assert_eq!(good, "quorumkv state format 5\n1\n");
+    assert_eq!(good, "quorumkv state format 6\n1\n");
     for bad in [
         "",
         "quorumkv",
-        "quorumkv state format 5\n",
-        "quorumkv state format 5\nx\n",
-        "quorumkv state format 5\n7\n",
+        "quorumkv state format 6\n",
+        "quorumkv state format 6\nx\n",
+        "quorumkv state format 6\n7\n",
     ] {
         fs::write(&current, bad).expect("write");
         assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })), "{bad:?}");
     }
     fs::write(&current, [0xff]).expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
-    fs::write(&current, good.replace("format 5", "format 1")).expect("write");
+    fs::write(&current, good.replace("format 6", "format 1")).expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Format { found: 1 })));
     fs::remove_file(&current).expect("remove");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
@@ -276,8 +243,8 @@ fn damage_to_the_directory_is_found() {
 fn a_first_start_that_was_interrupted_begins_again() {
     let dir = tempdir().expect("a directory");
     drop(open(dir.path()));
-    fs::write(dir.path().join("CURRENT"), "quorumkv state format 5\n0\n").expect("write");
-    fs::remove_file(dir.path().join("state-1/version")).expect("the database's marker");
+    fs::write(dir.path().join("CURRENT"), "quorumkv state format 6\n0\n").expect("write");
+    fs::remove_file(dir.path().join("state-1/MANIFEST")).expect("remove");
     Model::at(0).check(&open(dir.path()));
 }
 
@@ -288,6 +255,7 @@ fn the_state_of_a_node_that_knows_no_members_yet_opens_again() {
         let state = State::open(dir.path(), options()).expect("opened");
         state.begin_with(&Configuration::UNKNOWN).expect("begin");
         assert_eq!(state.configuration(), Configuration::UNKNOWN);
+        state.persist().expect("persist");
     }
     Model::at(0).check(&open(dir.path()));
 }

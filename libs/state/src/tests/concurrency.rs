@@ -5,8 +5,7 @@ use tempfile::tempdir;
 
 use super::*;
 
-/// Writes the first and the last key of the state, and much in between, so that fjall flushes tables during a
-/// few of these entries.
+/// Writes the first and the last key of the state, and much in between, so that a batch takes several tables.
 fn broad_entry(version: u64) -> Entry {
     let filler = |i| put(format!("m-{:02}-{i:03}", version % 40), vec![7; 1600]);
     let mut effects = Vec::from_iter((0..126).map(filler));
@@ -45,9 +44,9 @@ fn a_view_never_shows_a_part_of_a_batch() {
 fn what_is_overwritten_does_not_fill_the_disk() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
+    let value = noise(100_000);
     for version in 1..=4000 {
-        let value = Bytes::from(vec![7; 100_000]);
-        let effects = vec![put("first", value.clone()), put("second", value)];
+        let effects = vec![put("first", value.clone()), put("second", value.clone())];
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
     }
     let bytes = state.disk_bytes().expect("disk usage");

@@ -16,13 +16,13 @@ fn apply_until_killed(dir: &Path) {
         let next = state.applied().version.get() + 1;
         state.apply(&entries(next..=next + next % 50)).expect("apply");
         if next.is_multiple_of(7) {
-            println!("moved {}", state.view().expect("a view").applied().version);
+            println!("persisted {}", state.persist().expect("persist").version);
         }
     }
 }
 
 #[test]
-fn a_killed_process_loses_nothing_that_was_moved_and_leaves_nothing_half_done() {
+fn a_killed_process_loses_nothing_that_was_persisted_and_leaves_nothing_half_done() {
     if let Some(dir) = std::env::var_os(DIRECTORY) {
         apply_until_killed(Path::new(&dir));
     }
@@ -37,15 +37,12 @@ fn a_killed_process_loses_nothing_that_was_moved_and_leaves_nothing_half_done() 
             .expect("start the process to be killed");
         let lines = BufReader::new(child.stdout.take().expect("its output")).lines();
         let mut said =
-            lines.filter_map(|line| line.expect("a line").split_once("moved ")?.1.parse::<u64>().ok());
-        let seen = said.find(|moved| *moved >= until).expect("it applies until it is killed");
+            lines.filter_map(|line| line.expect("a line").split_once("persisted ")?.1.parse::<u64>().ok());
+        let seen = said.find(|persisted| *persisted >= until).expect("it applies until it is killed");
         child.kill().expect("kill it");
         child.wait().expect("it is dead");
         let state = open(dir.path());
-        assert!(
-            state.applied().version.get() >= seen,
-            "the system has what the process has moved into the database"
-        );
+        assert!(state.applied().version.get() >= seen, "a checkpoint was lost");
         Model::at(state.applied().version.get()).check(&state);
     }
 }

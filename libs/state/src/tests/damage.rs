@@ -1,12 +1,13 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 
 use quorumkv_protocol::peer::Digest;
+use rustix::io::Errno;
 use tempfile::tempdir;
 
+use super::intercepted::open_intercepted;
 use super::*;
-use crate::{Progress, Scrub, Scrubbed, SnapshotSource, Staging};
+use crate::{Cause, OpenStateError, Progress, Scrub, Scrubbed, SnapshotSource, Staging};
 
 /// The digests of all parts of a state, of which each has at most so many bytes.
 pub(super) fn digests(state: &State, max_bytes: usize) -> Vec<Digest> {
@@ -29,13 +30,15 @@ fn replace(state: &State, source: &State) {
     staging.install().expect("install");
 }
 
+/// Opens a state with several tables for rows and for values.
+fn open(dir: &Path) -> State {
+    open_with(dir, Options { file_bytes: 8 << 10, ..options() })
+}
+
 /// Puts everything into tables on the disk; returns their paths.
 fn flush(state: &State) -> Vec<PathBuf> {
-    let store = state.store();
-    for keyspace in [store.data(), store.meta()] {
-        keyspace.rotate_memtable_and_wait().expect("flush");
-    }
-    crate::scrub::tables(&store).into_iter().map(|table| table.path).collect()
+    state.persist().expect("persist");
+    table_files(state)
 }
 
 fn flip(path: &Path, offset: u64) {
@@ -100,11 +103,11 @@ fn any_changed_byte_of_a_table_is_found() {
     let state = open(dir.path());
     state.apply(&entries(1..=1000)).expect("apply");
     let tables = flush(&state);
-    assert!(tables.len() >= 2, "both keyspaces have one: {tables:?}");
+    assert!(tables.len() >= 2, "{tables:?}");
     assert_eq!(state.find_damage().expect("it can be read"), None);
     for path in tables {
         let length = fs::metadata(&path).expect("it is there").len();
-        for offset in (0..length).step_by(1009).chain([length - 1]) {
+        for offset in (0..length).step_by(101).chain([length - 1]) {
             flip(&path, offset);
             let found = state.find_damage().expect("it can be read").expect("it is found");
             assert!(found.contains(path.to_str().expect("text")), "{found}");
@@ -130,9 +133,28 @@ fn a_scrub_continues_where_it_was_and_restarts() {
     flip(&last, 100);
     assert!(matches!(pass(), (_, Scrubbed::Damaged(_))));
     flip(&last, 100);
-    // Tables that were merged with others meanwhile are gone, and no damage.
-    fs::remove_file(&last).expect("removed");
     assert!(matches!(pass(), (_, Scrubbed::Intact)));
+    // Tables that are merged with others during a pass are gone, and no damage.
+    assert_eq!(scrub.step(1).expect("it can be read"), Scrubbed::Continues);
+    state.apply(&entries(3001..=6000)).expect("apply");
+    settle(&state, Pace::Full);
+    assert!(!last.exists());
+    assert_eq!(scrub.step(u64::MAX).expect("it can be read"), Scrubbed::Intact);
+    fs::remove_file(flush(&state).remove(0)).expect("removed");
+    assert!(matches!(scrub.step(u64::MAX), Ok(Scrubbed::Damaged(_))), "this one is needed");
+}
+
+#[test]
+fn a_scrub_has_a_damaged_manifest_written_again() {
+    let dir = tempdir().expect("a directory");
+    let state = open(dir.path());
+    state.apply(&entries(1..=100)).expect("apply");
+    flush(&state);
+    flip(&dir.path().join("state-1/MANIFEST"), 20);
+    assert_eq!(state.find_damage().expect("it can be read"), None);
+    state.persist().expect("persist");
+    drop(state);
+    Model::at(100).check(&open(dir.path()));
 }
 
 #[test]
@@ -157,8 +179,7 @@ fn damage_is_noted_until_another_state_is_installed() {
 }
 
 #[test]
-fn a_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
-    use crate::{Cause, OpenStateError, PersistError, ReadError};
+fn a_legacy_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
     use fjall::{Error, LsmError};
 
     let dir = tempdir().expect("a directory");
@@ -177,21 +198,39 @@ fn a_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
     // A file that cannot be opened cannot be read, not even by root.
     std::os::unix::fs::symlink("nowhere", dir.path().join("state").join("table")).expect("made");
     assert!(error(refused()), "a file cannot be read");
+}
 
-    // A failed write or sync never counts as damage that another state could repair. It ends the process.
-    let cause = |error: Error| PersistError::from(error).cause();
-    assert_eq!(cause(Error::Io(std::io::Error::from_raw_os_error(5))), Cause::Disk);
-    assert_eq!(cause(Error::Storage(LsmError::Io(std::io::Error::from_raw_os_error(5)))), Cause::Disk);
-    assert_eq!(cause(Error::Poisoned), Cause::Earlier);
-    assert_eq!(cause(Error::Storage(LsmError::InvalidTrailer)), Cause::Damage);
-
-    // The same holds if the write was caused by a read.
-    let read = |error: Error| ReadError::Move(error.into());
-    let failed = read(Error::Io(std::io::Error::from_raw_os_error(5)));
-    assert!(failed.is_failed_write() && !failed.is_damage());
-    assert!(!read(Error::Poisoned).is_failed_write() && !read(Error::Poisoned).is_damage());
-    assert!(read(Error::Storage(LsmError::InvalidTrailer)).is_damage());
-    assert!(ReadError::from(Error::Io(std::io::Error::from_raw_os_error(5))).is_damage());
+/// A failed write or sync never counts as damage that another state could repair. It ends the process.
+#[test]
+fn only_a_read_that_the_medium_fails_is_damage() {
+    let dir = tempdir().expect("a directory");
+    let write = |version| [write_entry(version, vec![put("key", noise(10_000))], Outcome::Applied)];
+    let state = open_with(dir.path(), options());
+    state.gather(&write(1));
+    flush(&state);
+    drop(state);
+    let failing = |failed: &'static str, suffix: &'static str, code: Errno| {
+        open_intercepted(dir.path(), options(), move |operation, path| {
+            let is_failed = operation == failed && path.to_string_lossy().ends_with(suffix);
+            if is_failed { Err(code.into()) } else { Ok(()) }
+        })
+    };
+    for operation in ["create", "append", "sync"] {
+        let state = failing(operation, ".table", Errno::IO).expect("open");
+        state.gather(&write(2));
+        assert_eq!(state.persist().expect_err(operation).cause(), Cause::Disk);
+        let read = state.view().expect_err("it needs a write");
+        assert!(read.is_failed_write() && !read.is_damage(), "{read}");
+    }
+    for (operation, code, is_damage) in
+        [("read", Errno::IO, true), ("open", Errno::ACCESS, false), ("open", Errno::MFILE, false)]
+    {
+        let read = failing(operation, ".table", code).expect("open").get(b"key").expect_err(operation);
+        assert_eq!((read.is_damage(), read.is_failed_write()), (is_damage, false), "{read}");
+        let opening = failing(operation, "MANIFEST", code).expect_err(operation);
+        assert_eq!(opening.is_damage(dir.path()), is_damage, "{opening}");
+    }
+    assert!(!failing("sync_directory", "state-1", Errno::IO).expect_err("it syncs").is_damage(dir.path()));
 }
 
 #[test]

@@ -7,9 +7,11 @@ use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{KeyMeta, Outcome};
 use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
 use quorumkv_replica::requests::Row;
+use quorumkv_tables::Address;
 
+use super::encoded::{change_value, record_value, stored_row};
 use super::{configuration_at, request_at};
-use crate::format::{self, ChangeId, ChangeRow, DataRow, MetaRow, Place, ValuePointer};
+use crate::format::{self, ChangeId, ChangeRow, DataRow, MetaRow, StoredValue};
 use crate::ledger::Ledger;
 use crate::snapshot::{self, Table};
 use crate::state_dir::{InvalidCurrent, current_text, parse_current};
@@ -26,7 +28,7 @@ fn meta_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
     let outcomes = [Outcome::Applied, Outcome::NotFound, Outcome::Mismatch { actual: Version::new(8) }];
     let mut rows = vec![
         (format::CONFIGURATION.to_vec(), format::configuration_value(&configuration_at(7)).to_vec()),
-        (format::HORIZON.to_vec(), format::horizon_value(Version::new(9)).to_vec()),
+        (format::HORIZON.to_vec(), 9_u64.to_be_bytes().to_vec()),
     ];
     for outcome in outcomes {
         let request = request_at(5);
@@ -61,7 +63,7 @@ fn stored(row: &MetaRow) -> (Vec<u8>, Vec<u8>) {
         MetaRow::Configuration(configuration) => {
             (format::CONFIGURATION.to_vec(), format::configuration_value(configuration).to_vec())
         }
-        MetaRow::Horizon(horizon) => (format::HORIZON.to_vec(), format::horizon_value(*horizon).to_vec()),
+        MetaRow::Horizon(horizon) => (format::HORIZON.to_vec(), horizon.get().to_be_bytes().to_vec()),
         MetaRow::Lease(lease) => (format::lease_key(lease.id).to_vec(), format::lease_value(*lease).to_vec()),
         MetaRow::Settings(settings) => {
             (format::SETTINGS.to_vec(), format::settings_value(*settings).to_vec())
@@ -87,16 +89,48 @@ fn meta_row() {
 
 #[test]
 fn record() {
-    let pointer = ValuePointer { file: 1, offset: 2, length: 3, value_length: 4, checksum: 5 };
+    let rows = |meta| [record_value(id(), meta, b""), record_value(id(), meta, b"value")];
+    fuzz!(metas().into_iter().flat_map(rows).collect(), |case: &mut Case| {
+        let Ok(record) = format::decode_record(Bytes::copy_from_slice(&case.bytes)) else { return };
+        assert_eq!(record_value(record.id, record.meta, &record.value), case.bytes);
+        let row = DataRow::from(record);
+        assert_eq!(row.record_length(), case.bytes.len());
+        assert_eq!(DataRow::decode(&stored_row(&row)), Ok(row), "every record can be stored");
+    });
+}
+
+/// Nodes never compare these bytes, so a number may have a longer encoding too.
+#[test]
+fn data_row() {
+    let logged = |ordinal, length| StoredValue::Logged { address: Address { ordinal, length }, checksum: 5 };
     let rows = |meta| {
-        let inline = |value| format::record_value(id(), meta, value);
-        [inline(b""), inline(b"value"), format::pointer_value(id(), meta, &pointer)].map(|row| row.to_vec())
+        let values = [StoredValue::Inline("value".into()), logged(1, 300), logged(u64::MAX, u32::MAX)];
+        values.map(|value| stored_row(&DataRow { id: id(), meta, value }))
     };
     fuzz!(metas().into_iter().flat_map(rows).collect(), |case: &mut Case| {
-        let bytes = Bytes::copy_from_slice(&case.bytes);
-        let Ok(row) = DataRow::decode(bytes.clone()) else { return };
-        assert_eq!(row.encode(), bytes);
-        assert_eq!(format::decode_record(bytes).is_ok(), row.pointer().is_none());
+        let (row, taken) = peak_of(|| DataRow::decode(&case.bytes));
+        assert!(taken <= case.bytes.len(), "{} bytes took {taken}", case.bytes.len());
+        let Ok(row) = row else { return };
+        let again = stored_row(&row);
+        assert!(again.len() <= case.bytes.len());
+        assert_eq!(DataRow::decode(&again), Ok(row));
+    });
+}
+
+#[test]
+fn note() {
+    let mut ledger = Ledger::default();
+    let samples = (1..4).map(|version| {
+        ledger.add(Version::new(version), 2000);
+        format::note(id(), &ledger).to_vec()
+    });
+    let samples = samples.collect();
+    fuzz!(samples, |case: &mut Case| {
+        let Ok((applied, ledger)) = format::split_note(&case.bytes) else { return };
+        let Ok(mut ledger) = Ledger::decode(ledger) else { return };
+        assert_eq!(format::note(applied, &ledger), case.bytes);
+        let total = ledger.bytes_from(Version::ZERO);
+        assert_eq!(ledger.compact(applied.version) + ledger.bytes_from(applied.version), total);
     });
 }
 
@@ -107,9 +141,8 @@ fn history_row() {
     let samples = [
         format::past_key(b"a\0\xff\0", Version::new(9)),
         ChangeId { version: Version::new(9), position: 1 }.encode(),
-        ChangeRow::new("key", 30).encode(),
-        Place { file: 1, offset: 2, replaced: Some(Version::new(9)) }.encode(),
-        ledger.encode(),
+        change_value(&ChangeRow::new("key", 30)).into(),
+        ledger.encode().into(),
     ];
     fuzz!(samples.iter().map(|sample| sample.to_vec()).collect(), |case: &mut Case| {
         let bytes = &case.bytes[..];
@@ -117,9 +150,8 @@ fn history_row() {
         let again = [
             format::decode_past_key(bytes).ok().map(|(key, replaced)| format::past_key(&key, replaced)),
             ChangeId::decode(bytes).ok().map(ChangeId::encode),
-            ChangeRow::decode(bytes).ok().map(|row| row.encode()),
-            Place::decode(bytes).map(Place::encode),
-            ledger.as_ref().map(Ledger::encode),
+            ChangeRow::decode(bytes).ok().map(|row| change_value(&row).into()),
+            ledger.as_ref().map(|ledger| ledger.encode().into()),
         ];
         assert!(again.iter().flatten().all(|again| **again == *bytes), "accepted a form that is not stored");
         assert!(ledger.is_none_or(|ledger| ledger.start_within(id().version, 100) >= id().version));
@@ -128,9 +160,9 @@ fn history_row() {
 
 #[test]
 fn entry_id() {
-    fuzz!(vec![format::id_value(id()).to_vec()], |case: &mut Case| {
+    fuzz!(vec![format::id_bytes(id()).to_vec()], |case: &mut Case| {
         if let Ok(id) = format::decode_id(&case.bytes) {
-            assert_eq!(format::id_value(id), case.bytes);
+            assert_eq!(format::id_bytes(id)[..], case.bytes);
         }
     });
 }
@@ -159,12 +191,12 @@ fn chunk_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
 #[test]
 fn snapshot_chunk() {
     let data = |key: &str, value: &str| {
-        chunk_row(0, key.as_bytes(), &format::record_value(id(), metas()[3], value.as_bytes()))
+        chunk_row(0, key.as_bytes(), &record_value(id(), metas()[3], value.as_bytes()))
     };
     let meta: Vec<_> = meta_rows().iter().map(|(key, value)| chunk_row(1, key, value)).collect();
-    let old = format::record_value(EntryId::new(id().epoch, Version::new(5)), metas()[1], b"old");
+    let old = record_value(EntryId::new(id().epoch, Version::new(5)), metas()[1], b"old");
     let past = chunk_row(2, &format::past_key(b"k\0", id().version), &old);
-    let change = ChangeRow::new("k\0", old.len()).encode();
+    let change = change_value(&ChangeRow::new("k\0", old.len()));
     let samples = vec![
         [past, chunk_row(3, &ChangeId::first_of(id().version).encode(), &change)].concat(),
         [data("a", "1"), data("key", "a longer value"), data("z", "")].concat(),
@@ -223,7 +255,7 @@ fn fjall_journal() {
     fuzz!(samples, move |case: &mut Case| {
         let bytes = &case.bytes;
         let read =
-            |bytes: &[u8]| crate::fjall_journal::whole(bytes, bytes.len() as u64).expect("memory is read");
+            |bytes: &[u8]| crate::legacy::journal::whole(bytes, bytes.len() as u64).expect("memory is read");
         let ((end, last), taken) = peak_of(|| read(bytes));
         assert!(taken <= 2 * bytes.len(), "{} bytes took {taken}", bytes.len());
         let end = usize::try_from(end).expect("within the bytes");

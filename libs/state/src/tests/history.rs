@@ -1,40 +1,45 @@
 //! History and leases: against the model of all versions, and the space that they take.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::time::Duration;
-
 use fastrand::Rng;
 use quorumkv_protocol::Rejection;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::Control;
 use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_tables::{Allowance, Direction, Step};
 use tempfile::tempdir;
 
 use super::damage::digests;
+use super::tombstones::tombstones_passed;
 use super::versions::{Versions, entry_of, scanned};
 use super::*;
-use crate::worker::Mode;
-use crate::{Cause, Pruner, Reclaimer, Scrub, Scrubbed, SnapshotSource, Staging, View};
+use crate::format::{ATTACHED, CHANGES, DATA, META, PAST};
+use crate::{Cause, Scrub, Scrubbed, SnapshotSource, Staging, View};
 
+/// Ends the grace period of the compacted history, and frees its space.
 fn prune(state: &State) {
-    Pruner::new(state).run_after(Duration::ZERO, &AtomicBool::new(false)).expect("prune");
+    let store = state.store();
+    store.expire_before(store.stored_mark()).expect("expire");
+    settle(state, Pace::Idle);
 }
 
-fn restore(from: &State, to: &State) {
+/// Rewrites every table with garbage, even while readers keep the old ones.
+fn collect_all_garbage(state: &State) {
+    let step = || state.store().database().maintain(Allowance { percent: 0, bytes: 0 }, &mut |_| true);
+    assert!((0..10_000).any(|_| step().expect("maintain") == Step::Done), "maintenance never ends");
+}
+
+/// Opens a state in which a short log causes merges and cleaning.
+fn open_with_small_files(dir: &Path) -> State {
+    open_with(dir, Options { file_bytes: 16 << 10, ..options() })
+}
+
+pub(super) fn restore(from: &State, to: &State) {
     let source = SnapshotSource::open(from).expect("a source");
     let mut staging = Staging::begin(to, source.identity()).expect("begin");
     while let Some(position) = staging.position() {
         staging.write(&source.chunk(&position.cursor, 3000).expect("a chunk")).expect("write");
     }
     staging.install().expect("install");
-}
-
-/// Reopens the database as after a full disk, which keeps the write buffer.
-fn reopen(state: &State) {
-    let mut current = state.shared.store.write().expect("no panic");
-    let store = current.take().and_then(Arc::into_inner).expect("nobody reads it");
-    *current = Some(Arc::new(store.reopen(options(), Mode::Background, false).expect("reopen")));
 }
 
 fn next_entry(state: &State, effects: Vec<Effect>, controls: Vec<Control>) -> Version {
@@ -51,20 +56,16 @@ fn start_history(state: &State, is_on: bool) {
         Vec::new(),
         vec![Control::Settings(ClusterSettings { protocol: 4, history, compacted })],
     );
-    state.move_to_database().expect("move");
-}
-
-fn noise(length: usize) -> Bytes {
-    let mut value = vec![0; length];
-    fastrand::fill(&mut value);
-    value.into()
+    // Without maintenance, no grace period begins.
+    state.persist().expect("persist");
 }
 
 /// One state removes dead rows and is disturbed, one keeps them, and one is restored from that.
 fn run_model(seed: u64) {
     let (dir, random) = (tempdir().expect("a directory"), &mut Rng::with_seed(seed));
     let model = Versions::random(1500, random);
-    let [mut state, lazy, restored] = ["state", "lazy", "restored"].map(|name| open(&dir.path().join(name)));
+    let [mut state, lazy, restored] =
+        ["state", "lazy", "restored"].map(|name| open_with_small_files(&dir.path().join(name)));
     let mut readers = Vec::new();
     while !model.between(state.applied().version, Version::new(u64::MAX)).is_empty() {
         let upto = Version::new(state.applied().version.get() + random.u64(1..20));
@@ -73,22 +74,22 @@ fn run_model(seed: u64) {
             0 => {
                 readers.clear();
                 drop(state);
-                state = open(&dir.path().join("state"));
+                state = open_with_small_files(&dir.path().join("state"));
             }
             1 => {
                 readers.clear();
                 state.store().seal_batch();
-                state.store().write_recent().begin_move().expect("a move that will fail");
                 state.gather(missing(&state));
                 if random.bool() {
                     state.store().seal_batch();
                 }
                 model.check_state(&state, random);
-                reopen(&state);
+                // As after a move that has found no space.
+                state.store().write_recent().unseal();
             }
             2..12 => drop(state.move_to_database().expect("move")),
             12..18 => prune(&state),
-            18..22 => state.store().evacuate_all().expect("collect values"),
+            18..22 => collect_all_garbage(&state),
             22..34 => readers.push(state.reader()),
             34..40 => readers.clear(),
             40..44 => state.store().seal_batch(),
@@ -124,7 +125,7 @@ fn every_version_reads_as_in_the_model_and_all_nodes_agree() {
 #[test]
 fn readers_are_consistent_while_entries_are_applied_moved_and_pruned() {
     let (dir, random) = (tempdir().expect("a directory"), &mut Rng::with_seed(4));
-    let (model, state) = (Versions::random(4000, random), open(dir.path()));
+    let (model, state) = (Versions::random(4000, random), open_with_small_files(dir.path()));
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for entries in model.log.chunks(7) {
@@ -145,11 +146,13 @@ fn a_state_without_settings_has_only_the_rows_of_format_3() {
     let state = open(dir.path());
     state.apply(&entries(1..=300)).expect("apply");
     state.persist().expect("persist");
-    let store = state.store();
-    assert!(
-        [store.past(), store.changes(), store.attached()].iter().all(|rows| rows.is_empty().expect("read"))
-    );
-    assert!(store.meta().iter().all(|row| b"achr".contains(&row.key().expect("read")[0])));
+    let snapshot = state.store().database().snapshot();
+    for (keyspace, first_bytes) in [(PAST, ""), (CHANGES, ""), (ATTACHED, ""), (META, "chr")] {
+        let mut rows = snapshot.scan(keyspace, (Bytes::new(), None), Direction::Ascending);
+        while let Some((key, _)) = rows.next_row().expect("read") {
+            assert!(first_bytes.as_bytes().contains(&key[0]), "{key:?} in {keyspace:?}");
+        }
+    }
 }
 
 #[test]
@@ -174,9 +177,12 @@ fn a_malformed_row_that_is_to_be_replaced_counts_as_damage() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
     start_history(&state, true);
-    state.store().data().insert("key", "no row").expect("insert");
+    let mut edit = state.store().database().edit();
+    edit.put(DATA, b"key", b"no row");
+    state.store().database().commit(edit).expect("commit");
     next_entry(&state, vec![put("key", "value")], Vec::new());
     assert_eq!(state.move_to_database().expect_err("it is malformed").cause(), Cause::Damage);
+    assert!(state.view().expect_err("it needs the same move").is_damage());
 }
 
 #[test]
@@ -187,52 +193,47 @@ fn a_replaced_large_value_is_kept_until_it_is_compacted() {
     let values = Vec::from_iter((0..8).map(|_| noise(1 << 20)));
     let written = values.iter().map(|value| next_entry(&state, vec![put("key", value.clone())], Vec::new()));
     let first = Vec::from_iter(written)[0];
-    let file_bytes = || state.store().values().files().bytes();
-    assert_eq!(file_bytes(), 8 << 20, "no value is copied for the history");
-    state.store().evacuate_all().expect("collect values");
+    let mebibytes = || state.disk_bytes().expect("the size") >> 20;
+    assert_eq!(mebibytes(), 8, "no value is copied for the history");
+    collect_all_garbage(&state);
     let old = |view: Result<View, _>| view.map(|view| view.get(b"key").expect("get").expect("present").value);
     assert_eq!(old(state.reader().at(first)).as_ref(), Ok(&values[0]));
 
     start_history(&state, true);
     let compacted = Err(Rejection::Compacted { oldest: state.applied().version });
-    Pruner::new(&state).run(&AtomicBool::new(false)).expect("nothing is due");
+    state.clean().expect("the grace period begins");
     assert_eq!(old(state.reader().at(first)), compacted);
     assert_eq!(old(state.reader().before(first.next())).as_ref(), Ok(&values[0]));
     prune(&state);
     assert_eq!(old(state.reader().before(first.next())), compacted);
-    while state.clean().expect("clean") {}
-    assert_eq!(file_bytes(), 1 << 20);
+    assert_eq!(mebibytes(), 1);
 }
 
 #[test]
 fn the_size_of_the_history_is_known_everywhere_and_freed_when_it_is_turned_off() {
-    let dir = tempdir().expect("a directory");
-    let state = open_with_tables_only(&dir.path().join("state"));
-    start_history(&state, true);
-    for number in 0..2000 {
-        next_entry(&state, vec![put(format!("key-{}", number % 10), noise(4000))], Vec::new());
-    }
-    state.persist().expect("persist");
-    drop(state);
-    let [state, restored] = ["state", "restored"].map(|name| open_with_tables_only(&dir.path().join(name)));
-    restore(&state, &restored);
-    for state in [&state, &restored] {
-        assert!((8_000_000..8_200_000).contains(&state.history_bytes()), "{}", state.history_bytes());
-        assert!((1500..1550).contains(&state.history_start_within(2_000_000).get()));
-        assert_eq!(state.history_start_within(9_000_000), Version::new(1));
-    }
+    for large_value_bytes in [300, usize::MAX] {
+        let open = |dir: &Path| open_with(dir, Options { large_value_bytes, ..options() });
+        let dir = tempdir().expect("a directory");
+        let state = open(&dir.path().join("state"));
+        start_history(&state, true);
+        for number in 0..2000 {
+            next_entry(&state, vec![put(format!("key-{}", number % 10), noise(4000))], Vec::new());
+        }
+        state.persist().expect("persist");
+        drop(state);
+        let [state, restored] = ["state", "restored"].map(|name| open(&dir.path().join(name)));
+        restore(&state, &restored);
+        for state in [&state, &restored] {
+            assert!((8_000_000..8_200_000).contains(&state.history_bytes()), "{}", state.history_bytes());
+            assert!((1500..1550).contains(&state.history_start_within(2_000_000).get()));
+            assert_eq!(state.history_start_within(9_000_000), Version::new(1));
+        }
 
-    let store = state.store();
-    assert!(store.flush_all(&state.shared.space).expect("flush") && store.past().disk_space() > 7_000_000);
-    drop(store);
-    start_history(&state, false);
-    assert_eq!(state.history_bytes(), 0);
-    prune(&state);
-    let (mut reclaimer, started) = (Reclaimer::new(&state), std::time::Instant::now());
-    while state.store().past().disk_space() > 1 << 20 {
-        assert!(started.elapsed() < Duration::from_secs(60), "the space is not freed");
-        reclaimer.pass(&AtomicBool::new(false)).expect("reclaim");
-        std::thread::sleep(Duration::from_millis(10));
+        assert!(state.disk_bytes().expect("the size") > 7_000_000);
+        start_history(&state, false);
+        assert_eq!(state.history_bytes(), 0);
+        prune(&state);
+        assert!(state.disk_bytes().expect("the size") < 1 << 20, "{:?}", state.store().usage());
     }
 }
 
@@ -244,10 +245,14 @@ fn gaps_hide_no_keys_in_either_order_or_at_old_versions() {
     let key = |number: usize| Bytes::from(format!("{number:04}"));
     let full = next_entry(&state, (0..3000).map(|number| put(key(number), "v")).collect(), Vec::new());
     let deleted = (0..3000).filter(|number| number % 1000 != 500);
-    next_entry(&state, deleted.map(|number| delete(key(number))).collect(), Vec::new());
-    state.move_to_database().expect("move");
-    state.find_tombstone_ranges(&AtomicBool::new(false)).expect("search");
-    assert!(!state.store().tombstone_ranges().known().is_empty());
+    state.gather(&[entry_of(
+        full.get() + 1,
+        deleted.map(|number| delete(key(number))).collect(),
+        Vec::new(),
+    )]);
+    state.persist().expect("persist");
+    assert_eq!(tombstones_passed(&state), 2997);
+    assert!(tombstones_passed(&state) < 100, "the gaps are known");
     next_entry(&state, vec![put(key(700), "buffered")], Vec::new());
 
     let (now, span) = (state.reader(), Span::range(key(100), key(2700)));

@@ -18,9 +18,12 @@ fn keys_are_listed_and_counted_without_reading_the_value_files() {
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
     }
     state.persist().expect("persist");
+    drop(state);
+    let state = open(dir.path());
     let view = state.view().expect("view");
-    for file in fs::read_dir(dir.path().join("state-1/values")).expect("it is there") {
-        fs::write(file.expect("a file").path(), "").expect("truncated");
+    // So few rows are in the manifest.
+    for file in table_files(&state) {
+        fs::write(file, "").expect("truncated");
     }
     assert!(view.scan(b"key-", None, 10, usize::MAX).is_err(), "the values are gone");
 

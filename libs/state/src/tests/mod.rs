@@ -5,22 +5,27 @@ mod apply;
 mod concurrency;
 mod crash;
 mod damage;
+pub(crate) mod encoded;
+mod faults;
 mod fuzz;
+mod golden;
 mod history;
+mod intercepted;
 mod keys;
+mod legacy;
 mod lookup;
 mod on_fuse;
 mod on_tmpfs;
 mod reclaim;
 mod restore;
 mod scan;
-mod tombstone_ranges;
+mod tombstones;
 mod values;
 mod versions;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorumkv_protocol::entry::{Asked, Reconfiguration};
@@ -29,7 +34,8 @@ use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
 use quorumkv_replica::requests::Requests;
 
-use crate::{Options, Record, State};
+use crate::reclaim::Pace;
+use crate::{FILE_BYTES, Options, Record, State};
 
 const CLIENTS: u64 = 7;
 const MAX_RESULTS: usize = 20;
@@ -40,23 +46,43 @@ fn options() -> Options {
         cache_bytes: 1 << 20,
         max_results: MAX_RESULTS,
         recent_bytes: 20 << 10,
+        file_bytes: FILE_BYTES,
         large_value_bytes: 300,
         reserve_bytes: 0,
     }
 }
 
 fn open(dir: &Path) -> State {
-    let state = State::open(dir, options()).expect("open the state");
+    open_with(dir, options())
+}
+
+fn open_with(dir: &Path, options: Options) -> State {
+    let state = State::open(dir, options).expect("open the state");
     state.begin_with(&configuration_at(0)).expect("begin");
     state
 }
 
-/// Opens a state that has all values in its tables. Tests of the tables need large ones there.
-fn open_with_tables_only(dir: &Path) -> State {
-    let state =
-        State::open(dir, Options { large_value_bytes: usize::MAX, ..options() }).expect("open the state");
-    state.begin_with(&configuration_at(0)).expect("begin");
-    state
+/// Does all maintenance that is due at a pace, and a checkpoint.
+fn settle(state: &State, pace: Pace) {
+    let step = || state.shared.maintain(&state.store(), pace).expect("maintain");
+    assert!((0..10_000).any(|_| step() == quorumkv_tables::Step::Done), "maintenance never ends");
+    state.persist_stored().expect("a checkpoint");
+}
+
+/// The files of the tables, largest first.
+fn table_files(state: &State) -> Vec<PathBuf> {
+    let files = fs::read_dir(state.store().directory().path()).expect("read a directory");
+    let mut paths = Vec::from_iter(files.map(|file| file.expect("a file").path()));
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "table"));
+    paths.sort_by_cached_key(|path| std::cmp::Reverse(fs::metadata(path).expect("a file").len()));
+    paths
+}
+
+/// A value that cannot be compressed.
+fn noise(length: usize) -> Bytes {
+    let mut value = vec![0; length];
+    fastrand::fill(&mut value);
+    value.into()
 }
 
 /// Epochs change every hundred entries.

@@ -1,14 +1,10 @@
 //! The state on a disk that loses power, or has no space.
 
-use std::mem::ManuallyDrop;
-use std::time::{Duration, Instant};
-
-use fjall::{AbstractTree, PersistMode};
 use quorumkv_disks::faulty::{Disk, Loss};
 use tempfile::{TempDir, tempdir};
 
-use super::{open_with_tables_only as open, *};
-use crate::{BackgroundThreads, PersistError, RestoreError, SnapshotSource, Staging};
+use super::*;
+use crate::{Cause, PersistError, RestoreError, SnapshotSource, Staging};
 
 /// A disk, and the directory that it is mounted in.
 fn disk() -> (TempDir, Disk) {
@@ -24,50 +20,31 @@ fn key(version: u64) -> String {
 /// Puts a new key of a hundred kilobytes with each entry.
 fn put_until(state: &State, last: u64) {
     for version in state.applied().version.get() + 1..=last {
-        let value = vec![fastrand::u8(..); 100 << 10];
+        let value = noise(100 << 10);
         state
             .apply(&[write_entry(version, vec![put(key(version), value)], Outcome::Applied)])
             .expect("apply");
     }
 }
 
-fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_so() {
-        assert!(started.elapsed() < Duration::from_secs(60), "{what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
-}
-
-/// fjall syncs its journal, and then moves all memtables that are sealed by then. Here the second is sealed
-/// between the two.
 #[test]
 #[ignore = "needs root: scripts/test mounts"]
-fn no_table_is_on_the_disk_before_its_part_of_the_journal() {
+fn tables_from_after_the_last_checkpoint_do_not_show_after_a_power_loss() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
-    state.persist().expect("persist");
-    let store = state.store();
-    let moving = store.data().tree.get_flush_lock();
     put_until(&state, 30);
-    state.move_to_database().expect("move");
-    wait_for("a memtable is sealed", || store.data().tree.sealed_memtable_count() > 0);
-    // Long enough for the journal to be synced on the way to the first table.
-    std::thread::sleep(Duration::from_millis(300));
-    put_until(&state, 60);
-    state.move_to_database().expect("move");
-    // The next sync takes so long that power is lost before it ends, except for the sync of the table.
-    let before = disk.syncs().1;
-    disk.slow_syncs(Duration::from_millis(100));
-    drop(moving);
-    wait_for("a table is written", || store.data().tree.sealed_memtable_count() == 0);
+    state.persist().expect("persist");
+    for version in 31..=60 {
+        state.gather(&[write_entry(version, vec![put(key(version), noise(100 << 10))], Outcome::Applied)]);
+        state.move_ignoring_space().expect("move");
+    }
     disk.power_off();
-    assert!(disk.syncs().1 > before);
-    drop((store, state));
+    drop(state);
     disk.power_on(Loss::All);
 
     let state = open(disk.path());
     let applied = state.applied().version.get();
+    assert_eq!(applied, 30);
     let view = state.view().expect("view");
     for version in 1..=60 {
         let is_there = view.get(key(version).as_bytes()).expect("get").is_some();
@@ -82,14 +59,6 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
     let state = open(disk.path());
     put_until(&state, 50);
     state.persist().expect("persist");
-    // A flush that the full disk interrupts would fail the database, and with it the sync below.
-    wait_for("fjall's worker is idle", || {
-        let store = state.store();
-        store.most_sealed_memtables()
-            + store.data().tree.l0_run_count()
-            + store.database().active_compactions()
-            == 0
-    });
     // The database hears of it when it writes, and not before.
     disk.leave_free(0);
     put_until(&state, 80);
@@ -118,11 +87,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
     state.maintain_disk_space();
 
     disk.heal();
-    wait_for("the state can be written again", || match state.persist() {
-        Ok(upto) => upto == state.applied(),
-        Err(PersistError::NoSpace) => false,
-        Err(error) => panic!("{error}"),
-    });
+    assert_eq!(state.persist().expect("there is space"), state.applied());
     check(21);
     delete_all(21..=40);
     state.persist().expect("persist");
@@ -135,7 +100,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
 
 #[test]
 #[ignore = "needs root: scripts/test mounts"]
-fn a_database_that_failed_for_lack_of_space_is_reopened() {
+fn a_move_that_failed_for_lack_of_space_keeps_its_entries_and_is_repeated() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
     put_until(&state, 20);
@@ -146,7 +111,8 @@ fn a_database_that_failed_for_lack_of_space_is_reopened() {
     put_until(&state, 21);
     state.apply(&entries(22..=22)).expect("apply");
     let failed = state.store().move_upto(state.applied().version).expect_err("there is no space");
-    assert!(state.shared.space.explains(&failed), "{failed}");
+    assert_eq!(failed.cause(), Cause::NoSpace, "{failed}");
+    assert!(state.get(key(21).as_bytes()).expect("get").is_some());
     assert!(state.view().expect("view").has_recent());
     disk.heal();
     state.move_to_database().expect("move");
@@ -180,81 +146,14 @@ fn a_snapshot_needs_space_and_leaves_nothing_behind_without() {
     assert_eq!(state.applied(), id_at(20));
 }
 
-/// The database's own thread has ended for lack of space, and the commit waits for its work.
 #[test]
 #[ignore = "needs root: scripts/test mounts"]
-fn a_commit_that_waits_for_space_continues_when_there_is_some() {
+fn a_checkpoint_that_failed_for_lack_of_space_is_repeated() {
     let (_dir, disk) = disk();
     let state = open(disk.path());
-    state.persist().expect("persist");
-    let store = state.store();
-    let moving = store.data().tree.get_flush_lock();
-    let mut last = 0;
-    while store.data().tree.sealed_memtable_count() < 4 {
-        last += 1;
-        put_until(&state, last);
-    }
-    // Our commits wait before they begin. This one is as if the last memtable had been sealed just after that.
-    let mut batch = store.database().batch();
-    batch.insert(store.data(), key(last + 1), "value");
-    let writer = std::thread::spawn(move || batch.commit().expect("commit"));
-    wait_for("the commit waits", || store.data().contains_key(key(last + 1)).expect("get"));
-    // If this test fails, its threads wait forever, and nothing should wait for them.
-    let background = ManuallyDrop::new(
-        BackgroundThreads::start(state.clone(), |reason| panic!("{reason}")).expect("threads"),
-    );
-    // Long enough for one round of maintenance.
-    std::thread::sleep(Duration::from_millis(200));
+    state.gather(&entries(1..=10));
+    state.move_ignoring_space().expect("move");
     disk.leave_free(0);
-    drop(moving);
-    wait_for("the database fails", || store.database().persist(PersistMode::Buffer).is_err());
-    drop(store);
-    wait_for("it is seen that there is no space", || state.shared.space.was_short());
-    assert!(!writer.is_finished());
-
-    disk.heal();
-    wait_for("the commit continues", || writer.is_finished());
-    writer.join().expect("it is applied");
-    drop(ManuallyDrop::into_inner(background));
-}
-
-/// The database's own thread ends for lack of space while entries wait for its work.
-#[test]
-#[ignore = "needs root: scripts/test mounts"]
-fn entries_that_wait_for_a_flush_stay_in_memory_when_it_fails() {
-    let (_dir, disk) = disk();
-    let state = open(disk.path());
-    let store = state.store();
-    let flushing = store.data().tree.get_flush_lock();
-    let mut last = 0;
-    while store.data().tree.sealed_memtable_count() < 4 {
-        last += 1;
-        put_until(&state, last);
-    }
-    let writer = state.clone();
-    let writer = std::thread::spawn(move || put_until(&writer, last + 1));
-    wait_for("the entry is applied", || state.applied() == id_at(last + 1));
-    disk.leave_free(0);
-    state.maintain_disk_space();
-    drop(flushing);
-    drop(store);
-    wait_for("the commit gives up", || writer.is_finished());
-    writer.join().expect("it is applied");
-    assert!(state.get(key(last + 1).as_bytes()).expect("get").is_some());
-}
-
-#[test]
-#[ignore = "needs root: scripts/test mounts"]
-fn a_state_is_made_durable_after_its_database_failed_when_it_had_everything() {
-    let (_dir, disk) = disk();
-    let state = open(disk.path());
-    put_until(&state, 10);
-    state.persist().expect("persist");
-    let store = state.store();
-    disk.leave_free(0);
-    store.data().rotate_memtable().expect("a memtable is sealed");
-    wait_for("the database fails", || store.database().persist(PersistMode::Buffer).is_err());
-    drop(store);
     assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
     disk.heal();
     assert_eq!(state.persist().expect("there is space"), id_at(10));

@@ -6,7 +6,8 @@ use super::*;
 use crate::reserve::RELEASE_BYTES;
 
 const VALUES: u64 = 64;
-const VALUE_BYTES: usize = 1 << 20;
+const VALUES_PER_FILE: u64 = 8;
+const VALUE_BYTES: usize = 1000 << 10;
 
 /// A state with so many parts of a reserve, in which every second value is deleted and none is reclaimed.
 fn half_deleted(volume: &Volume, reserved_parts: u64) -> State {
@@ -18,17 +19,30 @@ fn half_deleted(volume: &Volume, reserved_parts: u64) -> State {
     let puts = (0..VALUES).map(|number| put(format!("key-{number:02}"), value.clone()));
     let deletes = (0..VALUES).step_by(2).map(|number| delete(format!("key-{number:02}")));
     for (version, effect) in (1..).zip(puts.chain(deletes)) {
-        state.apply(&[write_entry(version, vec![effect], Outcome::Applied)]).expect("apply");
-        state.persist().expect("persist");
+        state.gather(&[write_entry(version, vec![effect], Outcome::Applied)]);
+        if version % VALUES_PER_FILE == 0 {
+            state.persist().expect("persist");
+        }
     }
+    assert_eq!(table_files(&state).len() as u64, VALUES / VALUES_PER_FILE);
     state
 }
 
-/// Reclaims what it can, as a node with a full disk would. Returns the bytes that are left in value files.
+/// The log has the deleted values too, so it is asked for space while the disk counts as full. A put ends that, unless
+/// cleaning is blocked.
+fn assert_only_deletes_need_log_space(state: &State) {
+    assert!(state.needs_log_space());
+    state.gather(&[write_entry(state.applied().version.get() + 1, vec![put("key", "")], Outcome::Applied)]);
+    state.persist().expect("persist");
+    reclaim(state);
+    assert!(!state.needs_log_space());
+}
+
+/// Reclaims what it can, as a node with a full disk would. Returns how many values the files still have space for.
 fn reclaim(state: &State) -> u64 {
     assert!(state.disk_status(u64::MAX).expect("measure").shortage.is_some());
     while state.clean().expect("clean") {}
-    state.store().values().files().bytes()
+    state.disk_bytes().expect("the size") / VALUE_BYTES as u64
 }
 
 #[test]
@@ -39,8 +53,8 @@ fn the_rest_of_the_reserve_is_used_after_its_first_part_was_lost() {
     volume.take_all_bytes().expect("fill");
     state.share_reserve();
     volume.take_all_bytes().expect("fill");
-    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
-    assert!(!state.needs_log_space());
+    assert_eq!(reclaim(&state), VALUES / 2, "{}", volume.usage());
+    assert_only_deletes_need_log_space(&state);
 }
 
 #[test]
@@ -50,11 +64,11 @@ fn the_log_is_asked_for_space_until_the_live_values_are_copied() {
     let (state, log) = (half_deleted(&volume, 0), volume.path().join("log"));
     fs::write(&log, vec![1; 48 << 20]).expect("write");
     volume.take_all_bytes().expect("fill");
-    assert_eq!(reclaim(&state), VALUES * VALUE_BYTES as u64);
+    assert_eq!(reclaim(&state), VALUES);
     assert!(state.needs_log_space());
     fs::remove_file(log).expect("remove");
-    assert_eq!(reclaim(&state), VALUES / 2 * VALUE_BYTES as u64, "{}", volume.usage());
-    assert!(!state.needs_log_space());
+    assert_eq!(reclaim(&state), VALUES / 2, "{}", volume.usage());
+    assert_only_deletes_need_log_space(&state);
 }
 
 #[test]
@@ -77,19 +91,15 @@ fn the_log_is_asked_for_space_while_a_delete_cannot_be_stored() {
 fn a_file_with_one_live_value_is_emptied_in_less_space_than_a_whole_step() {
     let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
     let (state, spare) = (half_deleted(&volume, 0), volume.path().join("spare"));
-    // One value is left in each of the two files.
-    let deletes =
-        (0..VALUES).filter(|number| number % 32 != 1).map(|number| delete(format!("key-{number:02}")));
+    // One value is left in each file.
+    let deletes = (0..VALUES)
+        .filter(|number| number % VALUES_PER_FILE != 1)
+        .map(|number| delete(format!("key-{number:02}")));
     let version = state.applied().version.get() + 1;
     state.apply(&[write_entry(version, deletes.collect(), Outcome::Applied)]).expect("apply");
     state.persist().expect("persist");
     fs::write(&spare, vec![1; 9 << 19]).expect("write");
     volume.take_all_bytes().expect("fill");
     fs::remove_file(spare).expect("remove");
-    // An estimate is sometimes too high to fit. A node then waits for the next one.
-    let is_reclaimed = |_| {
-        state.store().values_changed();
-        reclaim(&state) == 2 * VALUE_BYTES as u64
-    };
-    assert!((0..10).any(is_reclaimed), "{}", volume.usage());
+    assert_eq!(reclaim(&state), VALUES / VALUES_PER_FILE, "{}", volume.usage());
 }

@@ -1,16 +1,13 @@
 //! Deleted and replaced rows free their space, in small steps and without harm to the others.
 
-use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use fjall::AbstractTree;
-use lsm_tree::compaction::{MoveDown, PullDown};
+use quorumkv_tables::{Access, Backlog, Step};
 use tempfile::{TempDir, tempdir};
 
 use super::*;
-use crate::compaction::{Compactor, Step};
-use crate::reclaim::Pass;
-use crate::{Reclaimer, fjall_journal, scrub};
+use crate::format::DATA;
+use crate::reclaim::is_checkpoint_due;
 
 /// A state with the sizes of a real node, and the keys that it must have.
 struct Bench {
@@ -21,12 +18,6 @@ struct Bench {
 
 fn key(number: u32) -> Bytes {
     format!("key-{number:07}").into()
-}
-
-fn noise(bytes: usize) -> Bytes {
-    let mut value = vec![0; bytes];
-    fastrand::fill(&mut value);
-    value.into()
 }
 
 impl Bench {
@@ -46,12 +37,16 @@ impl Bench {
         Self { state: State::open(dir.path(), Options::default()).expect("open"), expected, dir }
     }
 
-    /// Puts a value under each key, or deletes the keys.
-    fn write(&mut self, numbers: impl IntoIterator<Item = u32>, value: Option<&Bytes>) {
-        let effect = |number| match value {
+    /// Puts a value of this length under each key, or deletes the keys. No maintenance follows.
+    fn write(&mut self, numbers: impl IntoIterator<Item = u32>, length: Option<usize>) {
+        self.write_with(numbers, || length.map(noise));
+    }
+
+    fn write_with(&mut self, numbers: impl IntoIterator<Item = u32>, value: impl Fn() -> Option<Bytes>) {
+        let effect = |number| match value() {
             Some(value) => {
                 self.expected.insert(key(number), value.clone());
-                put(key(number), value.clone())
+                put(key(number), value)
             }
             None => {
                 self.expected.remove(&key(number));
@@ -61,32 +56,17 @@ impl Bench {
         let effects: Vec<Effect> = numbers.into_iter().map(effect).collect();
         for effects in effects.chunks(200) {
             let version = self.state.applied().version.get() + 1;
-            self.state.apply(&[write_entry(version, effects.to_vec(), Outcome::Applied)]).expect("apply");
+            self.state.gather(&[write_entry(version, effects.to_vec(), Outcome::Applied)]);
         }
-        self.state.move_to_database().expect("move");
-    }
-
-    /// Writes the keys into a new table of this level, behind the back of fjall's worker.
-    fn write_level(&mut self, level: u8, numbers: impl IntoIterator<Item = u32>, value: Option<&Bytes>) {
-        self.write(numbers, value);
-        let store = self.state.store();
-        assert!(store.flush(store.data(), &self.state.shared.space).expect("flush"));
-        store.data().tree.compact(std::sync::Arc::new(MoveDown(0, level)), 0).expect("move");
+        self.state.persist().expect("persist");
     }
 
     fn reclaim(&self) {
-        while self.state.clean().expect("clean") {}
-        let (mut reclaimer, started) = (Reclaimer::new(&self.state), Instant::now());
-        while reclaimer.pass(&AtomicBool::new(false)).expect("pass") != Pass::Done {
-            assert!(started.elapsed() < Duration::from_secs(120), "it never ends");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        settle(&self.state, Pace::Idle);
     }
 
-    /// The bytes of all files but the journals.
     fn bytes(&self) -> u64 {
-        let journals = fjall_journal::disk_bytes(self.state.store().directory().path()).expect("journals");
-        self.state.disk_bytes().expect("the size") - journals
+        self.state.disk_bytes().expect("the size")
     }
 
     fn check(&self, keys: u32) {
@@ -101,7 +81,7 @@ impl Bench {
         let store = self.state.store();
         for key in (0..keys).step_by(1 + keys as usize / 2001 * 2).map(key) {
             // The cache of rows would hide tables in the wrong order.
-            let stored = store.data().get(&key).expect("get");
+            let stored = store.database().snapshot().get(DATA, &key, Access::CACHED, |_| ()).expect("get");
             assert_eq!(stored.is_some(), self.expected.contains_key(&key), "{key:?}");
             let value = self.state.get(&key).expect("get").map(|record| record.value);
             assert!(value.as_ref() == self.expected.get(&key), "{key:?}");
@@ -111,7 +91,7 @@ impl Bench {
 
 #[test]
 fn deleting_or_replacing_a_part_frees_its_space_for_values_of_any_size() {
-    for (bytes, keys) in [(400, 30_000), (8191, 2000), (8192, 2000), (1 << 20, 20)] {
+    for (bytes, keys) in [(47, 100_000), (48, 100_000), (400, 30_000), (8192, 2000), (1 << 20, 20)] {
         let mut bench = Bench::new();
         let live = |bench: &Bench| bench.expected.values().map(|value| value.len() as u64 + 60).sum::<u64>();
         let is_freed = |bench: &Bench, what| {
@@ -119,11 +99,11 @@ fn deleting_or_replacing_a_part_frees_its_space_for_values_of_any_size() {
             let (left, live) = (bench.bytes(), live(bench));
             assert!(left < live + live / 8 + (5 << 20), "{what} of {bytes} bytes: {left} bytes for {live}");
         };
-        bench.write(0..keys, Some(&noise(bytes)));
+        bench.write(0..keys, Some(bytes));
         bench.write((0..keys).step_by(2), None);
         is_freed(&bench, "every second value");
-        bench.write(0..keys, Some(&noise(bytes)));
-        bench.write(0..keys / 2, Some(&noise(1)));
+        bench.write(0..keys, Some(bytes));
+        bench.write(0..keys / 2, Some(1));
         let mut bench = bench.restart();
         is_freed(&bench, "replaced values");
         bench.check(keys);
@@ -136,115 +116,71 @@ fn deleting_or_replacing_a_part_frees_its_space_for_values_of_any_size() {
 #[test]
 fn a_file_with_many_small_compressed_values_is_freed() {
     let mut bench = Bench::new();
-    let value: Bytes = [&noise(1500)[..], &[0; 8000]].concat().into();
-    bench.write(0..6000, Some(&value));
+    bench.write_with(0..6000, || Some([&noise(1500)[..], &[0; 8000]].concat().into()));
+    assert!((9_000_000..10_000_000).contains(&bench.bytes()), "{}", bench.bytes());
     bench.write(1..6000, None);
     bench.reclaim();
-    assert!(bench.state.store().values().files().bytes() < 10_000);
+    assert!(bench.bytes() < 2 << 20, "{} bytes are left", bench.bytes());
+    settle(&bench.state, Pace::Full);
+    assert!(bench.state.store().usage().garbage_bytes < 10_000);
     bench.check(6000);
 }
 
 #[test]
 fn a_few_deletes_rewrite_no_table() {
     let mut bench = Bench::new();
-    bench.write(0..4000, Some(&noise(4000)));
+    bench.write(0..4000, Some(4000));
     bench.reclaim();
-    let tables = |bench: &Bench| {
-        Vec::from_iter(scrub::tables(&bench.state.store()).into_iter().map(|table| table.path))
-    };
-    // The worker may still be flushing.
-    bench.state.store().data().rotate_memtable_and_wait().expect("flush");
-    bench.reclaim();
-    let before = tables(&bench);
+    let before = table_files(&bench.state);
     bench.write((0..4000).step_by(100), None);
     bench.reclaim();
-    assert_eq!(tables(&bench), before);
+    assert_eq!(table_files(&bench.state), before);
 }
 
 #[test]
 fn a_view_keeps_what_it_shows_and_the_space_is_freed_after_it() {
     let mut bench = Bench::new();
-    bench.write(0..2000, Some(&noise(4000)));
+    bench.write(0..2000, Some(4000));
     let view = bench.state.view().expect("view");
     bench.write(0..2000, None);
-    let pass = Reclaimer::new(&bench.state).pass(&AtomicBool::new(false)).expect("pass");
-    assert_eq!(pass, Pass::Blocked);
+    bench.reclaim();
     assert_eq!(view.scan(b"", None, usize::MAX, usize::MAX).expect("scan").items.len(), 2000);
     drop(view);
     bench.reclaim();
     assert!(bench.bytes() < 1 << 20, "{} bytes are left", bench.bytes());
 }
 
-/// Each level overlaps those below it, and reaches beyond them at both ends.
+/// Each run overlaps the older ones, and reaches beyond them at both ends.
 #[test]
-fn any_number_of_levels_is_compacted_into_the_last_one_and_each_step_keeps_all_rows() {
-    for top in (0..=5_u8).rev() {
-        let mut bench = Bench::new();
-        for level in (top..=6).rev() {
-            let (margin, stride) = (u32::from(level) * 20, 7 - usize::from(level));
-            let value = (level % 2 == 0).then(|| noise(200));
-            bench.write_level(level.max(1), (margin..600 - margin).step_by(stride), value.as_ref());
-            if level == 1 && top == 0 {
-                bench.write((0..600).step_by(11), None);
-                break;
-            }
-        }
-        let (store, space) = (bench.state.store(), &bench.state.shared.space);
-        assert!(store.flush(store.data(), space).expect("flush"));
-        let paused = std::iter::repeat_with(|| store.pause_worker().expect("pause")).flatten().next();
-        let compactor = Compactor::new(&store, store.data(), space);
-        let mut is_first = true;
-        while compactor.step(std::mem::take(&mut is_first)).expect("step") == Step::Progress {
-            bench.check(600);
-        }
-        drop((compactor, paused));
-        let tree = &store.data().tree;
-        assert_eq!(tree.level_table_count(6), Some(tree.table_count()), "from level {top}");
-        drop(store);
-        bench.restart().check(600);
+fn many_runs_are_merged_without_another_write_and_each_step_keeps_all_rows() {
+    let dir = tempdir().expect("a directory");
+    let state = open_with(dir.path(), Options::default().with_file_bytes(8 << 10));
+    let mut bench = Bench { state, expected: BTreeMap::new(), dir };
+    for (margin, stride) in (0..12).rev().zip((1..=4).cycle()) {
+        bench.write((margin * 20..600 - margin * 20).step_by(stride), (margin % 2 == 1).then_some(200));
     }
-}
-
-#[test]
-fn journals_are_emptied_only_with_all_their_rows_in_tables() {
-    let mut bench = Bench::new();
-    bench.write(0..1000, Some(&noise(1000)));
-    bench.write(0..500, None);
-    // The last level drops the tombstones, so a journal that came back in part would show.
-    let store = bench.state.store();
-    assert!(store.flush(store.data(), &bench.state.shared.space).expect("flush"));
-    store.data().tree.compact(std::sync::Arc::new(PullDown(0, 6)), 0).expect("compact");
-    drop(store);
-    bench.write(900..1100, Some(&noise(10)));
-    assert!(bench.state.shared.reopen_flushed().expect("reopen"));
-    assert_eq!(fjall_journal::disk_bytes(bench.state.store().directory().path()).expect("journals"), 0);
-    bench.write(0..10, Some(&noise(10)));
-    bench.check(1100);
-    bench.restart().check(1100);
-}
-
-/// fjall's worker would wait for another flush, and fjall would stop all commits at 30 runs.
-#[test]
-fn a_crowded_level_0_is_compacted_without_another_write() {
-    let mut bench = Bench::new();
-    let store = bench.state.store();
-    for _ in 0..12 {
-        bench.write(0..100, Some(&noise(50)));
-        assert!(store.flush(store.data(), &bench.state.shared.space).expect("flush"));
+    assert!(bench.state.store().usage().runs >= 12);
+    while bench.state.shared.maintain(&bench.state.store(), Pace::Idle).expect("a step") != Step::Done {
+        bench.check(600);
     }
-    assert_eq!(store.data().tree.l0_run_count(), 12);
-    Reclaimer::new(&bench.state).run(&AtomicBool::new(false)).expect("run");
-    assert_eq!(store.data().tree.l0_run_count(), 0);
-    bench.check(100);
+    assert!(bench.state.store().usage().runs < 8, "{:?}", bench.state.store().usage());
+    bench.restart().check(600);
 }
 
 #[test]
-fn a_level_is_moved_into_an_empty_last_level() {
-    let mut bench = Bench::new();
-    bench.write_level(5, 0..100, Some(&noise(100)));
-    let store = bench.state.store();
-    let compactor = Compactor::new(&store, store.data(), &bench.state.shared.space);
-    assert_eq!(compactor.step(true).expect("a step"), Step::Progress);
-    assert_eq!(store.data().tree.level_table_count(6), Some(1));
-    assert_eq!(compactor.step(false).expect("a step"), Step::Done);
+fn a_checkpoint_is_due_when_time_or_tables_pay_for_its_manifest() {
+    let is_due = |backlog, milliseconds| {
+        is_checkpoint_due(backlog, Duration::from_millis(milliseconds), &Options::default())
+    };
+    assert!(!is_due(Backlog::default(), u64::MAX), "an idle node writes nothing");
+    let dirty = |manifest_bytes| Backlog { is_dirty: true, manifest_bytes, ..Backlog::default() };
+    for (manifest_bytes, delay) in [(0, 500), (48 << 10, 2000), (1 << 30, 30_000)] {
+        assert_eq!([delay - 1, delay].map(|time| is_due(dirty(manifest_bytes), time)), [false, true]);
+    }
+    for (written, retired, expected) in [(31, 0, false), (32, 0, true), (0, 32, true), (16, 16, true)] {
+        let backlog =
+            Backlog { written_bytes: written << 20, retired_bytes: retired << 20, ..dirty(48 << 10) };
+        assert_eq!(is_due(backlog, 0), expected, "{backlog:?}");
+    }
+    assert!(is_checkpoint_due(dirty(0), Duration::MAX, &Options::default()));
 }

@@ -13,10 +13,11 @@ fn state_at(dir: &Path, version: u64) -> State {
     if version > 0 {
         state.apply(&entries(1..=version)).expect("apply");
     }
+    state.persist().expect("persist");
     state
 }
 
-fn chunks(source: &SnapshotSource, max_bytes: usize) -> Vec<SnapshotChunk> {
+pub(super) fn chunks(source: &SnapshotSource, max_bytes: usize) -> Vec<SnapshotChunk> {
     let mut chunks = vec![source.chunk(b"", max_bytes).expect("a chunk")];
     while let Some(cursor) = chunks.last().and_then(|chunk| chunk.next.clone()) {
         chunks.push(source.chunk(&cursor, max_bytes).expect("a chunk"));
@@ -35,7 +36,7 @@ fn staged(state: &State, source: &SnapshotSource, max_bytes: usize) -> Staging {
     staging
 }
 
-fn databases(dir: &Path) -> Vec<String> {
+pub(super) fn databases(dir: &Path) -> Vec<String> {
     let names = fs::read_dir(dir).expect("read").map(|file| file.expect("read").file_name());
     let mut names = Vec::from_iter(names.filter_map(|name| name.into_string().ok()));
     names.retain(|name| name.starts_with("state-"));
@@ -57,6 +58,7 @@ fn a_restored_state_is_the_same_and_continues() {
         handle.apply(&entries(501..=550)).expect("apply");
         Model::at(550).check(&state);
         assert_eq!(databases(&path), ["state-2"], "the old one is removed");
+        state.persist().expect("persist");
         drop((state, handle));
         Model::at(550).check(&open(&path));
     }

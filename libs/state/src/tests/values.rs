@@ -2,7 +2,6 @@
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 
 use tempfile::tempdir;
 
@@ -39,13 +38,8 @@ fn check(state: &State, keys: u64) {
     assert_eq!(page.items.len() as u64, keys.min(last));
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let found = fs::read_dir(dir.join("state-1/values")).expect("it is there");
-    found.map(|file| file.expect("a file").path()).collect()
-}
-
-fn bytes(dir: &Path) -> u64 {
-    files(dir).iter().map(|file| fs::metadata(file).expect("it is there").len()).sum()
+fn bytes(state: &State) -> u64 {
+    state.disk_bytes().expect("the size")
 }
 
 #[test]
@@ -57,7 +51,7 @@ fn replaced_values_do_not_fill_the_disk_and_views_keep_what_they_show() {
     let before = state.view().expect("view");
     put_until(&state, 3000, KEYS);
     let in_use = KEYS * VALUE_BYTES as u64;
-    assert!(bytes(dir.path()) < 2 * in_use + (64 << 20), "{} MiB", bytes(dir.path()) >> 20);
+    assert!(bytes(&state) < 2 * in_use + (64 << 20), "{} MiB", bytes(&state) >> 20);
     for version in 1..=KEYS {
         let key = format!("key-{}", version % KEYS);
         let record = before.get(key.as_bytes()).expect("get").expect("it was there");
@@ -65,6 +59,7 @@ fn replaced_values_do_not_fill_the_disk_and_views_keep_what_they_show() {
     }
     drop(before);
     check(&state, KEYS);
+    state.persist().expect("persist");
     drop(state);
     let state = open(dir.path());
     check(&state, KEYS);
@@ -78,13 +73,13 @@ fn the_space_of_deleted_values_is_freed_while_nothing_else_happens() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
     put_until(&state, KEYS, KEYS);
-    let full = bytes(dir.path());
+    let full = bytes(&state);
     let effects = (0..KEYS).map(|key| delete(format!("key-{key}"))).collect();
     state.apply(&[write_entry(KEYS + 1, effects, Outcome::Applied)]).expect("apply");
     for _ in 0..20 {
         state.move_to_database().expect("move");
     }
-    let left = bytes(dir.path());
+    let left = bytes(&state);
     assert!(left <= 64 << 20 && left < full / 2, "{} of {} MiB are left", left >> 20, full >> 20);
 }
 
@@ -107,7 +102,7 @@ fn values_longer_than_what_is_copied_at_a_time_are_copied_too() {
     for _ in 0..60 {
         state.move_to_database().expect("move");
     }
-    let left = bytes(dir.path());
+    let left = bytes(&state);
     assert!(left < 9 * LONG as u64 + (40 << 20), "{} MiB are left", left >> 20);
     for version in (1..=40).step_by(6) {
         let record = state.get(format!("kept-{version}").as_bytes()).expect("get").expect("it is there");
@@ -121,7 +116,8 @@ fn any_changed_byte_is_found_and_a_missing_file_as_well() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
     put_until(&state, KEYS, KEYS);
-    let file = files(dir.path()).pop().expect("there is a file");
+    state.persist().expect("persist");
+    let file = table_files(&state).remove(0);
     let mut scrub = Scrub::new(&state);
     let mut pass = || {
         let mut steps = std::iter::repeat_with(|| scrub.step(100_000).expect("it can be read"));
@@ -129,39 +125,21 @@ fn any_changed_byte_is_found_and_a_missing_file_as_well() {
     };
     assert_eq!(pass(), Scrubbed::Intact);
     let open_file = OpenOptions::new().read(true).write(true).open(&file).expect("it is there");
-    for offset in (0..KEYS * VALUE_BYTES as u64).step_by(99_991) {
+    for offset in (0..open_file.metadata().expect("its length").len()).step_by(19_991) {
         let mut byte = [0];
         open_file.read_exact_at(&mut byte, offset).expect("read");
         open_file.write_all_at(&[!byte[0]], offset).expect("write");
         assert!(matches!(pass(), Scrubbed::Damaged(_)), "{offset}");
         open_file.write_all_at(&byte, offset).expect("write");
+        assert_eq!(pass(), Scrubbed::Intact);
     }
-    assert_eq!(pass(), Scrubbed::Intact);
     drop((state, scrub));
     fs::remove_file(&file).expect("removed");
     let error = State::open(dir.path(), options()).expect_err("a file is missing");
     assert!(error.is_damage(dir.path()), "{error}");
 }
 
-#[test]
-fn a_state_of_the_format_before_is_taken_over() {
-    let dir = tempdir().expect("a directory");
-    let state = open_with_tables_only(dir.path());
-    put_until(&state, 20, 20);
-    state.persist().expect("persist");
-    drop(state);
-    let current = dir.path().join("CURRENT");
-    fs::write(&current, "quorumkv state format 2\n1\n").expect("write");
-    let state = open(dir.path());
-    assert_eq!(fs::read_to_string(&current).expect("read"), "quorumkv state format 5\n1\n");
-    check(&state, 20);
-    put_until(&state, 30, 20);
-    check(&state, 20);
-}
-
 mod on_fuse {
-    use std::time::{Duration, Instant};
-
     use quorumkv_disks::faulty::{Disk, Loss};
 
     use super::*;
@@ -182,11 +160,7 @@ mod on_fuse {
             check(&state, KEYS);
             assert!(matches!(state.persist(), Err(PersistError::NoSpace)));
             disk.heal();
-            let started = Instant::now();
-            while state.persist().is_err() {
-                assert!(started.elapsed() < Duration::from_secs(30), "it is never written");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            state.persist().expect("persist");
             check(&state, KEYS);
         }
         drop(state);

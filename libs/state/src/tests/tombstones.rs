@@ -1,37 +1,33 @@
-use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+//! Scans over many deleted keys.
 
+use quorumkv_tables::Direction;
 use tempfile::tempdir;
 
 use super::*;
+use crate::format::DATA;
 
 fn queue(number: u64) -> String {
     format!("queue/{number:08}")
 }
 
-/// Applies one entry with all of these effects.
+/// Applies one entry with all of these effects, without maintenance, which would drop tombstones.
 fn apply(state: &State, effects: Vec<Effect>) {
     let version = state.applied().version.get() + 1;
-    state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
+    state.gather(&[write_entry(version, effects, Outcome::Applied)]);
+    state.persist().expect("persist");
 }
 
-fn find_tombstone_ranges(state: &State) {
-    state.find_tombstone_ranges(&AtomicBool::new(false)).expect("search");
+/// The number of tombstones that a scan of all keys steps over.
+pub(super) fn tombstones_passed(state: &State) -> u64 {
+    let snapshot = state.store().database().snapshot();
+    let mut rows = snapshot.scan(DATA, (Bytes::new(), None), Direction::Ascending);
+    while rows.next_row().expect("read").is_some() {}
+    rows.tombstones()
 }
 
 fn first(state: &State, prefix: &str) -> Option<Bytes> {
     let page = state.view().expect("view").scan(prefix.as_bytes(), None, 1, usize::MAX).expect("scan");
     page.items.into_iter().next().map(|(key, _)| key)
-}
-
-/// The shortest of several times to find the first key, because other processes may keep the machine busy.
-fn time_to_first(state: &State, prefix: &str) -> Duration {
-    let once = || {
-        let started = Instant::now();
-        first(state, prefix);
-        started.elapsed()
-    };
-    (0..7).map(|_| once()).min().expect("there are some")
 }
 
 #[test]
@@ -40,21 +36,14 @@ fn the_first_key_of_a_queue_is_found_at_once_however_many_were_in_it() {
     let dir = tempdir().expect("a directory");
     let state = State::open(dir.path(), Options::default()).expect("a new state");
     apply(&state, vec![put("queue/last", "x"), put("other", "x")]);
-    let before = time_to_first(&state, "queue/");
-    for numbers in [0..KEYS / 2, KEYS / 2..KEYS] {
+    for start in (0..KEYS).step_by(5000) {
+        let numbers = start..start + 5000;
         apply(&state, numbers.clone().map(|number| put(queue(number), vec![b'x'; 100])).collect());
-        // Results of puts and deletes that come together are never seen by the database.
-        state.move_to_database().expect("move");
         apply(&state, numbers.map(|number| delete(queue(number))).collect());
-        state.move_to_database().expect("move");
-        find_tombstone_ranges(&state);
+        assert!((5000..5050).contains(&tombstones_passed(&state)), "only the new ones are walked through");
+        assert!(tombstones_passed(&state) < 50);
     }
     assert_eq!(first(&state, "queue/").as_deref(), Some(&b"queue/last"[..]));
-    let after = time_to_first(&state, "queue/");
-    assert!(
-        after < before * 10 + Duration::from_millis(1),
-        "{before:?} with one key, {after:?} with what is left of {KEYS}"
-    );
 
     apply(&state, vec![put(queue(7), "again")]);
     assert_eq!(first(&state, "queue/").as_deref(), Some(queue(7).as_bytes()));
@@ -63,35 +52,18 @@ fn the_first_key_of_a_queue_is_found_at_once_however_many_were_in_it() {
 }
 
 #[test]
-fn a_search_ends_when_it_is_told_to() {
-    let dir = tempdir().expect("a directory");
-    let state = State::open(dir.path(), Options::default()).expect("a new state");
-    for stop in [true, false] {
-        apply(&state, (0..2000).map(|number| put(queue(number), "x")).collect());
-        state.move_to_database().expect("move");
-        apply(&state, (0..2000).map(|number| delete(queue(number))).collect());
-        state.move_to_database().expect("move");
-        state.find_tombstone_ranges(&AtomicBool::new(stop)).expect("search");
-        assert_eq!(state.store().tombstone_ranges().known().is_empty(), stop);
-    }
-}
-
-#[test]
 fn a_scan_that_was_slow_shows_where_to_look() {
     let dir = tempdir().expect("a directory");
     let state = State::open(dir.path(), Options::default()).expect("a new state");
     apply(&state, (0..100_000).map(|number| put(queue(number), "x")).collect());
-    state.move_to_database().expect("move");
     apply(&state, (0..100_000).map(|number| delete(queue(number))).collect());
-    state.move_to_database().expect("move");
     drop(state);
     // The earlier deletes are no longer known.
     let state = State::open(dir.path(), Options::default()).expect("the same state");
-    find_tombstone_ranges(&state);
-    let slow = time_to_first(&state, "queue/");
-    find_tombstone_ranges(&state);
-    let quick = time_to_first(&state, "queue/");
-    assert!(quick * 10 < slow, "{slow:?} at first, {quick:?} later");
+    assert_eq!(first(&state, "queue/"), None);
+    assert!((1..50).contains(&tombstones_passed(&state)));
+    settle(&state, Pace::Idle);
+    assert_eq!(tombstones_passed(&state), 0, "a merge drops them");
 }
 
 #[test]
@@ -114,7 +86,6 @@ fn scans_see_every_key_whatever_was_deleted_before() {
         apply(&state, effects);
         if random.bool() {
             state.move_to_database().expect("move");
-            find_tombstone_ranges(&state);
         }
         let (prefix, after) = (format!("queue/0000{}", random.u8(..4)), queue(random.u64(..4000)));
         let view = state.view().expect("view");
