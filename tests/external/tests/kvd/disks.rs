@@ -99,7 +99,7 @@ async fn restart(cluster: &Cluster, node: usize) -> Result<()> {
     Ok(())
 }
 
-/// Takes the space that a node frees when it catches up with its flushes, and deletes journals and log segments.
+/// Takes the space that a node frees when it catches up with its flushes, and deletes tables and log segments.
 /// The pause is long enough for a node whose disk has stayed full to report that, so its reserve is not taken.
 async fn keep_full(volume: &Volume) -> Result<Infallible> {
     loop {
@@ -108,7 +108,7 @@ async fn keep_full(volume: &Volume) -> Result<Infallible> {
     }
 }
 
-/// Only the reserve is left to compact in, which is less than the values that stay.
+/// Only the reserve is left to clean in, which is less than the values that stay.
 async fn deleting_every_second_key_frees_a_disk_without_a_free_byte(value_bytes: usize) -> Result<()> {
     let (zookeeper, volume) = (ZooKeeper::start(1)?, Volume::tmpfs("size=500m")?);
     let (cluster, count) = (start(&volume, &zookeeper, 1, 100).await?, (140 << 20) / value_bytes);
@@ -126,7 +126,7 @@ async fn deleting_every_second_key_frees_a_disk_without_a_free_byte(value_bytes:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_values_in_tables_frees_a_full_disk() -> Result<()> {
+async fn deleting_small_values_frees_a_full_disk() -> Result<()> {
     deleting_every_second_key_frees_a_disk_without_a_free_byte(7000).await
 }
 

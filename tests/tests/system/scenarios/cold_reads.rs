@@ -17,36 +17,48 @@ async fn total(cluster: &Cluster, name: &str) -> Result<f64> {
     Ok(sum)
 }
 
+/// With small files, the row of such a key has a block of its own, and is not embedded in the manifest.
+fn long(key: &str) -> String {
+    format!("{key:-<1024}")
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_task_reads_the_disk_for_a_single_key() -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    // The scrubber brings evicted files back into the page cache. But tmpfs refuses `RWF_NOWAIT`, so its files stay cold.
+    let tmpfs = tempfile::tempdir_in("/dev/shm")?;
+    let mut builder = Cluster::builder().nodes(3).arg("--state-file-kib=16").arg("--log-segment-kib=16384");
+    for node in NODES {
+        builder = builder.arg_of(node, format!("--data-dir={}/{node}", tmpfs.path().display()));
+    }
+    let cluster = builder.start_with_zookeeper().await?;
     let (client, large) = (cluster.client(), "v".repeat(20_000));
     let mut versions = Vec::new();
     for key in ["quorum", "large", "local", "set", "deleted"] {
-        versions.push(
-            client.put(key, if key == "large" { large.clone() } else { key.to_owned() }).await?.version,
-        );
+        let value = if key == "large" { large.clone() } else { key.to_owned() };
+        versions.push(client.put(long(key), value).await?.version);
     }
+    // A key outside the range of every table is known to be absent without a read.
+    client.txn(Txn::new().then(["a", "b"].map(|key| Op::put(long(key), "")))).await?;
     wait_identical(&cluster).await?;
     cluster.stop(&NODES).await?;
     cluster.restart(&NODES).await?;
 
-    check(&client, "quorum", "quorum", versions[0]).await?;
-    check(&client, "large", &large, versions[1]).await?;
     ensure!(client.get("absent").await?.value.is_none());
-    ensure!(client.get_with("local", LOCAL).await?.value.context("it was written")?.value == "local");
-    ensure!(client.compare_and_set("set", versions[3], "new").await?.outcome == Outcome::Applied);
-    ensure!(client.delete("deleted").await?.outcome == Outcome::Applied);
+    check(&client, &long("quorum"), "quorum", versions[0]).await?;
+    check(&client, &long("large"), &large, versions[1]).await?;
+    ensure!(client.get_with(long("local"), LOCAL).await?.value.context("it was written")?.value == "local");
+    ensure!(client.compare_and_set(long("set"), versions[3], "new").await?.outcome == Outcome::Applied);
+    ensure!(client.delete(long("deleted")).await?.outcome == Outcome::Applied);
     // Each quorum read waits at two nodes.
     let prefetches = total(&cluster, "kvd_prefetches_total").await?;
     ensure!(prefetches >= 9.0, "only {prefetches} requests and samples waited for the disk");
 
     // A node publishes its blocking reads together with the size of its cache, so a growth marks a later report.
     for node in NODES {
-        let before = cluster.metric(node, "kvd_row_cache_bytes").await?;
-        client.put(format!("marker-{node}"), "m").await?;
+        // The cache keeps the absence of this key, which is larger than all the rows above.
+        cluster.client_of(&[node]).get_with("m".repeat(60_000), LOCAL).await?;
         let is_reported = async || -> Result<()> {
-            ensure!(cluster.metric(node, "kvd_row_cache_bytes").await? > before, "the cache has not grown");
+            ensure!(cluster.metric(node, "kvd_row_cache_bytes").await? > 60_000.0, "the cache has not grown");
             Ok(())
         };
         wait_until(WAIT_TIMEOUT, "the node reports its cache again", is_reported).await?;

@@ -1,31 +1,40 @@
 //! Data that the disk has changed is detected, reported and repaired, while the cluster serves.
 
 use std::fs::{self, OpenOptions};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use crc32c::crc32c_append;
+use futures::future::try_join_all;
+use memchr::memmem;
 use quorumkv_client::{DamageFound, DamagedPart};
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
-use xxhash_rust::xxh3::xxh3_64;
 
-/// Values so large that the state soon moves from memory to tables on the disk, but not so large that they
-/// get files of their own.
+/// The size of the load's values, with which flushes and merges go on during a repair.
 const VALUE_BYTES: usize = 7 << 10;
 
-/// The minimum size of a data table; smaller ones are soon compacted.
-const LARGE: u64 = 4 << 20;
+/// A value that is short enough to be stored in its row. Rows are not compressed, so a search finds it.
+const MARK: &str = "the value that the disk changes";
+
+/// With this setting, the row of a [`long_key`] is too large to be embedded in the manifest.
+const SMALL_FILES: &str = "--state-file-kib=16";
+
+fn long_key(number: usize) -> String {
+    format!("key-{number:0300}")
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_with_corrupt_tables_is_repaired() -> Result<()> {
     let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     let follower = (cluster.leader().await? + 1) % 3;
-    flip_tables(&cluster, follower).await?;
+    corrupt_rows(&cluster, follower).await?;
     let found = repaired(&cluster, follower, DamagedPart::State).await?;
-    // The scrubber finds it, or a task that reads the table: a comparison or a compaction.
+    // The scrubber finds it, or a task that reads the table: a comparison or a merge.
     let known = ["does not match its checksum", "cannot read the state", "cannot store applied entries"];
     ensure!(known.iter().any(|known| found.what.contains(known)), "it says {:?}", found.what);
     load.progress(100).await?;
@@ -48,23 +57,10 @@ async fn a_follower_with_corrupt_large_values_is_repaired() -> Result<()> {
     let load = Load::start(&cluster, "load", 4, 60 << 10);
     load.progress(400).await?;
     let follower = (cluster.leader().await? + 1) % 3;
-    let state = cluster.data_dir(follower).join("state");
-    let changed = async || -> Result<()> {
-        let mut files = Vec::new();
-        for database in fs::read_dir(&state)? {
-            let values = database?.path().join("values");
-            files.extend(fs::read_dir(values).into_iter().flatten().flatten().map(|file| file.path()));
-        }
-        ensure!(!files.is_empty(), "there are no files of values in {}", state.display());
-        for file in files {
-            // Most of the values were replaced since, and nobody reads them.
-            for offset in (0..fs::metadata(&file)?.len()).step_by(40 << 10) {
-                flip(&file, offset)?;
-            }
-        }
-        Ok(())
-    };
-    wait_until(WAIT_TIMEOUT, "there are large values on the disk", changed).await?;
+    let mut incompressible = vec![0; 60 << 10];
+    fastrand::fill(&mut incompressible);
+    cluster.client().put("large", [MARK.as_bytes(), &incompressible].concat()).await?;
+    corrupt_marks(&cluster, follower).await?;
     repaired(&cluster, follower, DamagedPart::State).await?;
     let record = load.stop().await?;
     record.verify_without_failures(&wait_identical(&cluster).await?)?;
@@ -77,7 +73,7 @@ async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()>
     let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
     let leader = cluster.leader().await?;
     let node = cluster.status(leader).await?.node;
-    flip_tables(&cluster, leader).await?;
+    corrupt_rows(&cluster, leader).await?;
     cluster.leader_among(&[(leader + 1) % 3, (leader + 2) % 3]).await?;
     repaired(&cluster, leader, DamagedPart::State).await?;
     load.progress(100).await?;
@@ -88,13 +84,36 @@ async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()>
     Ok(cluster.end().await?)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrupt_manifest_is_rewritten_without_another_node() -> Result<()> {
+    let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
+    cluster.client().put("key", "value").await?;
+    let manifest = database(cluster.data_dir(0))?.join("MANIFEST");
+    let is_found = async || -> Result<()> {
+        // A checkpoint may replace the file before the scrubber reads it. With the handle, a repaired one is spared.
+        let file = OpenOptions::new().write(true).open(&manifest)?;
+        if !cluster.log(0)?.contains("It is written again from memory") {
+            file.write_all_at(b"junk", 0)?;
+            bail!("the log does not tell");
+        }
+        ensure!(!fs::read(&manifest)?.starts_with(b"junk"), "it is still damaged");
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "the manifest is rewritten", is_found).await?;
+    cluster.kill(0)?;
+    cluster.restart(&[0]).await?;
+    ensure!(!cluster.log(0)?.contains("rebuilt from the log"), "the state could not be opened");
+    ensure!(cluster.client().get("key").await?.value.context("the key is there")?.value == "value");
+    Ok(cluster.end().await?)
+}
+
 /// One replica's value is changed along with its checksums, so that only a comparison can detect it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
-    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let cluster = Cluster::builder().nodes(3).arg(SMALL_FILES).start_with_zookeeper().await?;
     let client = cluster.client();
     for i in 0..100 {
-        client.put(format!("key-{i}"), format!("the value of key {i:03}")).await?;
+        client.put(long_key(i), format!("the value of key {i:03}")).await?;
     }
     let odd = (cluster.leader().await? + 1) % 3;
     let expected = wait_identical(&cluster).await?;
@@ -114,8 +133,8 @@ async fn a_state_that_silently_differs_is_found_by_comparison() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_states_that_differ_raise_the_alarm_of_etcd() -> Result<()> {
-    let cluster = Cluster::builder().nodes(2).etcd().start_with_zookeeper().await?;
-    cluster.client().put("key", "the value of the key").await?;
+    let cluster = Cluster::builder().nodes(2).arg(SMALL_FILES).etcd().start_with_zookeeper().await?;
+    cluster.client().put(long_key(0), "the value of the key").await?;
     let odd = (cluster.leader().await? + 1) % 2;
     wait_identical(&cluster).await?;
     cluster.terminate(odd).await?;
@@ -141,7 +160,10 @@ async fn a_corrupt_log_segment_is_discarded_before_it_is_needed() -> Result<()> 
     let leader = cluster.leader().await?;
     for i in [leader, (leader + 1) % 3] {
         let node = cluster.status(i).await?.node;
-        let segment = newest(&cluster.data_dir(i).join("log"), "wal")?;
+        let segment = files(&cluster.data_dir(i).join("log"), "wal")?
+            .into_iter()
+            .max()
+            .context("the log has a segment")?;
         flip(&segment, 8 << 10)?;
         let found = repaired(&cluster, i, DamagedPart::Log).await?;
         ensure!(found.what.contains(&segment.display().to_string()), "it says {:?}", found.what);
@@ -173,31 +195,36 @@ async fn repaired(cluster: &Cluster, i: usize, part: DamagedPart) -> Result<Dama
     Ok(wait_until(WAIT_TIMEOUT * 2, &format!("node {i} is repaired"), repaired).await?)
 }
 
-/// Waits until a node's state has large tables, and changes a byte of each.
-async fn flip_tables(cluster: &Cluster, i: usize) -> Result<()> {
-    let directory = cluster.data_dir(i).join("state");
-    let tables = async || -> Result<Vec<PathBuf>> {
-        let mut tables = Vec::new();
-        collect_tables(&directory, &mut tables)?;
-        ensure!(!tables.is_empty(), "there are none in {}", directory.display());
-        Ok(tables)
-    };
-    for table in wait_until(WAIT_TIMEOUT, "there are tables on the disk", tables).await? {
-        flip(&table, LARGE / 3)?;
-    }
-    Ok(())
+/// Writes more rows than the manifest embeds, and corrupts them at one node.
+async fn corrupt_rows(cluster: &Cluster, i: usize) -> Result<()> {
+    let client = cluster.client();
+    try_join_all((0..200).map(|number| client.put(format!("row-{number}"), MARK))).await?;
+    corrupt_marks(cluster, i).await
 }
 
-fn collect_tables(directory: &Path, tables: &mut Vec<PathBuf>) -> Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            collect_tables(&path, tables)?;
-        } else if directory.ends_with("tables") && fs::metadata(&path)?.len() >= LARGE {
-            tables.push(path);
+/// Changes [`MARK`] in a node's tables until the node notices. A merge may have read a table just before its change.
+async fn corrupt_marks(cluster: &Cluster, i: usize) -> Result<()> {
+    // A repair makes another database, which stays intact.
+    let database = database(cluster.data_dir(i))?;
+    let is_noticed = async || -> Result<()> {
+        if cluster.status(i).await?.damage.is_some() {
+            return Ok(());
         }
-    }
-    Ok(())
+        for table in files(&database, "table")? {
+            if let Some(at) = memmem::find(&fs::read(&table)?, MARK.as_bytes()) {
+                flip(&table, at as u64)?;
+            }
+        }
+        bail!("it has found nothing")
+    };
+    Ok(wait_until(WAIT_TIMEOUT * 2, &format!("node {i} finds the damage"), is_noticed).await?)
+}
+
+/// The directory of the database that is the state.
+fn database(data_dir: &Path) -> Result<PathBuf> {
+    let current = fs::read_to_string(data_dir.join("state/CURRENT"))?;
+    let number = current.lines().nth(1).context("CURRENT names a database")?;
+    Ok(data_dir.join(format!("state/state-{number}")))
 }
 
 /// Flips the bits of one byte.
@@ -209,48 +236,43 @@ fn flip(path: &Path, offset: u64) -> Result<()> {
     Ok(())
 }
 
-/// The file with this ending whose name comes last.
-fn newest(directory: &Path, extension: &str) -> Result<PathBuf> {
+fn files(directory: &Path, extension: &str) -> Result<Vec<PathBuf>> {
     let files = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
     let mut files: Vec<PathBuf> = files.collect::<Result<_, _>>()?;
     files.retain(|path| path.extension().is_some_and(|found| found == extension));
-    files.into_iter().max().with_context(|| format!("no .{extension} in {}", directory.display()))
+    Ok(files)
 }
 
-/// Changes a value of the state where fjall keeps what it has not moved to tables yet, with the checksum of
-/// the batch.
+/// Changes a value in the tables of a stopped node, along with the checksum of its frame.
 fn forge(data_dir: &Path, from: &[u8], to: &[u8]) -> Result<()> {
-    let state = fs::read_to_string(data_dir.join("state/CURRENT"))?;
-    let number = state.lines().nth(1).context("CURRENT names a database")?;
-    let path = newest(&data_dir.join(format!("state/state-{number}")), "jnl")?;
-    let mut bytes = fs::read(&path)?;
-    let at = bytes.windows(from.len()).position(|window| window == from).context("the value is there")?;
-    bytes[at..at + from.len()].copy_from_slice(to);
-    let batch = batch_around(&bytes, at).context("the value is in a batch")?;
-    let hash = xxh3_64(&bytes[batch.clone()]);
-    // The end of a batch: a tag, the checksum, the trailer.
-    bytes[batch.end + 1..batch.end + 9].copy_from_slice(&hash.to_le_bytes());
-    fs::write(&path, bytes)?;
+    let mut is_forged = false;
+    for path in files(&database(data_dir)?, "table")? {
+        let mut table = fs::read(&path)?;
+        let Some(at) = memmem::find(&table, from) else { continue };
+        let number = path.file_stem().context("a table has a name")?.to_string_lossy().parse()?;
+        let (seed, checked) = frame_around(&table, number, at).context("the value is in a frame")?;
+        table[at..at + from.len()].copy_from_slice(to);
+        let checksum = crc32c_append(seed, &table[checked.clone()]);
+        table[checked.end..checked.end + 4].copy_from_slice(&checksum.to_le_bytes());
+        fs::write(&path, table)?;
+        is_forged = true;
+    }
+    ensure!(is_forged, "no table has the value");
     Ok(())
 }
 
-/// The items of the batch that has the byte at `wanted`: see `libs/state/src/fjall_journal.rs` for the format.
-fn batch_around(journal: &[u8], wanted: usize) -> Option<std::ops::Range<usize>> {
-    let number = |at: usize, length: usize| {
-        let bytes = journal.get(at..at + length)?;
-        Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)))
-    };
-    let mut at = 0;
-    while journal.get(at) == Some(&1) {
-        let (count, begin) = (number(at + 1, 4)?, at + 13);
-        at = begin;
-        for _ in 0..count {
-            at += 21 + number(at + 11, 2)? + number(at + 13, 4)?;
+/// The seed and the checked bytes of the frame that has the byte at `wanted`. A frame ends with its checksum: see
+/// `libs/tables/src/frame.rs`.
+fn frame_around(table: &[u8], number: u64, wanted: usize) -> Option<(u32, Range<usize>)> {
+    let mut start = 0;
+    loop {
+        let seed = crc32c_append(u32::try_from(start).ok()?, &number.to_le_bytes());
+        let is_end =
+            |&end: &usize| table[end..].starts_with(&crc32c_append(seed, &table[start..end]).to_le_bytes());
+        let end = (start..table.len()).find(is_end)?;
+        if wanted < end {
+            return Some((seed, start..end));
         }
-        if (begin..at).contains(&wanted) {
-            return Some(begin..at);
-        }
-        at += 13;
+        start = end + 4;
     }
-    None
 }
