@@ -120,6 +120,11 @@ impl StateDir {
             .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
+    /// The databases that were recorded as damaged.
+    pub(crate) fn marked_damaged(&self) -> Result<Vec<u64>, OpenStateError> {
+        self.numbers(DAMAGED_SUFFIX)
+    }
+
     fn damage_mark(&self, number: u64) -> PathBuf {
         self.path.join(format!("{DATABASE_PREFIX}{number}{DAMAGED_SUFFIX}"))
     }
@@ -127,7 +132,7 @@ impl StateDir {
     /// Removes all databases but one. The others are left from interrupted restores and removals. Records of
     /// damage are removed as well, because later databases can have the same numbers.
     pub(crate) fn remove_all_but(&self, kept: Option<u64>) -> Result<(), OpenStateError> {
-        for number in self.numbers(DAMAGED_SUFFIX)? {
+        for number in self.marked_damaged()? {
             if Some(number) != kept {
                 let mark = self.damage_mark(number);
                 self.files.remove(&mark).map_err(|source| OpenStateError::Io { path: mark, source })?;

@@ -21,7 +21,7 @@ const PROBE_BYTES: usize = 4 << 10;
 
 /// The seed for the frame at an offset of a table. The manifest counts as table 0.
 pub(crate) fn seed(table: u64, offset: u32) -> u32 {
-    crc32c::crc32c_append(offset, &table.to_le_bytes())
+    crc32c::crc32c_append(crc32c::crc32c(&table.to_le_bytes()), &offset.to_le_bytes())
 }
 
 /// Makes a plain frame of the bytes from `start` on.

@@ -62,8 +62,8 @@ pub(crate) fn convert(
 /// Does everything but the switch.
 fn prepare(state_dir: &StateDir, old: u64, new: u64, options: Options) -> Result<(), OpenStateError> {
     let source = Source::open(state_dir.database(old).path())?;
-    let store = match Store::open(state_dir.database(new), options) {
-        Ok(store) if store.applied() == source.applied() => {
+    let store = match open_copy(state_dir, new, options)? {
+        Some(store) if store.applied() == source.applied() => {
             tracing::info!(target: LOG_TARGET, "resuming an interrupted conversion");
             store
         }
@@ -74,10 +74,24 @@ fn prepare(state_dir: &StateDir, old: u64, new: u64, options: Options) -> Result
     };
     copy(&source, Loader::new(store, source.applied()))?;
     let failed = |source| state_dir.failed("", source);
-    if state_dir.is_marked_damaged(old) {
+    if state_dir.marked_damaged()?.contains(&old) {
         state_dir.mark_damaged(new).map_err(failed)?;
     }
     state_dir.prepare_current(new).map_err(failed)
+}
+
+/// What an interrupted conversion has left, if all of it is intact.
+fn open_copy(state_dir: &StateDir, number: u64, options: Options) -> Result<Option<Store>, OpenStateError> {
+    let verified = Store::open(state_dir.database(number), options).and_then(|store| {
+        let snapshot = store.database().snapshot();
+        let mut tables = snapshot.table_numbers();
+        while snapshot.verify_next(&mut tables)?.is_some() {}
+        Ok(store)
+    });
+    match verified {
+        Err(error) if error.is_damage(state_dir.database(number).path()) => Ok(None),
+        verified => verified.map(Some),
+    }
 }
 
 fn copy(source: &Source, mut loader: Loader) -> Result<(), OpenStateError> {
