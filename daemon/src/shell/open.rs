@@ -107,9 +107,26 @@ pub(super) fn open(
         Err(OpenError::Log(error)) if error.is_loss() => {
             return Err(RunError::OnlyCopy(error.to_string()));
         }
-        Err(error) => return Err(error.into()),
+        Err(error) => {
+            if error.is_loss(&data_dir) {
+                advise_on_damaged_state(&data_dir);
+            }
+            return Err(error.into());
+        }
     };
     Ok(Opened { data_dir, state, log, recovered, lost })
+}
+
+/// Logs what to do about a state that no other node could restore.
+fn advise_on_damaged_state(data_dir: &DataDir) {
+    tracing::error!(
+        "the state is damaged, and this node may be the only one of its cluster: keep the directory aside, and restore a backup"
+    );
+    if State::needs_conversion(&data_dir.state()) {
+        tracing::error!(
+            "the state was not converted, so the earlier release may still serve its undamaged keys"
+        );
+    }
 }
 
 /// Why the data on disk cannot be opened.
