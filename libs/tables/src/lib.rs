@@ -40,6 +40,9 @@ mod snapshot;
 mod table;
 mod values;
 
+#[cfg(test)]
+mod tests;
+
 pub use cursor::Direction;
 pub use database::{Backlog, Database};
 pub use edit::Edit;
