@@ -22,6 +22,9 @@ use workload::{Action, Script, Workload};
 
 use crate::{ChunkError, InstallError, PersistError, ReadError, RestoreError};
 
+/// It evicts nothing, so each run reads the same blocks.
+const LARGE_CACHE: u64 = 1 << 20;
+
 fn seed() -> u64 {
     std::env::var("QUORUMKV_STORE_SEED").map_or(1, |seed| seed.parse().expect("the seed is a number"))
 }
@@ -123,8 +126,8 @@ fn is_no_space(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// Tries a fault, or else crashes, in all processes.
-fn explore(fault: Option<Fault>, least_cases: usize) {
-    let workload = Workload::new(seed());
+fn explore(fault: Option<Fault>, cache_bytes: u64, least_cases: usize) {
+    let workload = Workload::new(seed(), cache_bytes);
     let mut recovery = Recovery::new(&workload, seed());
     let cases = runs(&workload).into_iter().map(|run| match fault {
         Some(fault) => fail_everywhere(&workload, &run, fault, &mut recovery),
@@ -138,24 +141,31 @@ fn explore(fault: Option<Fault>, least_cases: usize) {
 #[test]
 fn the_workload_reaches_all_kinds_of_maintenance() {
     use Reached::*;
-    let workload = Workload::new(seed());
+    let workload = Workload::new(seed(), LARGE_CACHE);
     let reached = BTreeSet::from_iter(runs(&workload).into_iter().flat_map(|run| run.reached));
     assert_eq!(reached, [UnfinishedMerge, Cleaning, ExpiredValue, PinnedTable, EmbeddedTable].into());
 }
 
 #[test]
 fn a_power_cut_or_a_kill_at_any_operation_loses_nothing_persisted() {
-    explore(None, 1000);
+    explore(None, LARGE_CACHE, 1000);
 }
 
 #[test]
 fn the_state_continues_after_a_full_disk_at_any_operation() {
-    explore(Some(Fault::Full), 800);
+    explore(Some(Fault::Full), LARGE_CACHE, 800);
 }
 
 #[test]
 fn an_io_error_at_any_operation_loses_nothing_persisted() {
-    explore(Some(Fault::Io), 2500);
+    explore(Some(Fault::Io), LARGE_CACHE, 2500);
+}
+
+/// Flushes then read the rows that they replace from the disk.
+#[test]
+fn failed_operations_lose_nothing_without_a_cache() {
+    explore(Some(Fault::Full), 0, 800);
+    explore(Some(Fault::Io), 0, 2500);
 }
 
 #[cfg(debug_assertions)]
@@ -165,7 +175,7 @@ fn every_deliberate_bug_is_found() {
 
     use quorumkv_mutants::{Mutant, switch_for_this_thread};
 
-    let workload = Workload::new(seed());
+    let workload = Workload::new(seed(), LARGE_CACHE);
     let survives = |mutant: &Mutant| {
         println!("{mutant:?}");
         switch_for_this_thread(Some(*mutant));

@@ -22,9 +22,8 @@ pub(super) const DIRECTORY: &str = "/simulated-disk/state";
 /// Maintenance that takes more steps does not end.
 const MAX_STEPS: usize = 200;
 
-/// The cache evicts nothing, so each run reads the same blocks.
-pub(super) fn options() -> Options {
-    Options { cache_bytes: 1 << 20, max_results: 3, ..Options::default().with_file_bytes(4 << 10) }
+pub(super) fn options(cache_bytes: u64) -> Options {
+    Options { cache_bytes, max_results: 3, ..Options::default().with_file_bytes(4 << 10) }
 }
 
 pub(super) fn chunks(source: &SnapshotSource) -> Result<Vec<SnapshotChunk>, ChunkError> {
@@ -57,7 +56,7 @@ pub(super) struct Process<'a> {
 
 impl<'a> Process<'a> {
     pub(super) fn start(workload: &'a Workload, disk: &Disk) -> Result<Self, OpenStateError> {
-        let state = State::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), options())?;
+        let state = State::open_on(Arc::new(disk.clone()), Path::new(DIRECTORY), workload.options)?;
         Ok(Self { workload, disk: disk.clone(), held: None, state, reached: BTreeSet::new() })
     }
 
@@ -126,7 +125,7 @@ impl<'a> Process<'a> {
         let step = || store.database().maintain(Allowance { percent: 0, bytes: 0 }, &mut |_| true);
         assert!((0..MAX_STEPS).any(|_| step().expect("maintain") == Step::Done), "maintenance does not end");
         self.check_stored();
-        assert_eq!(store.usage().values, model.needed_values(options().large_value_bytes));
+        assert_eq!(store.usage().values, model.needed_values(self.workload.options.large_value_bytes));
     }
 
     /// Persists the state, and checks its digest, its values and its files.

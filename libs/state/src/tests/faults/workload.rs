@@ -18,7 +18,7 @@ use super::image::Image;
 use super::model::Model;
 use super::process::{DIRECTORY, chunks, options};
 use crate::tests::delete;
-use crate::{FILE_BYTES, SnapshotSource, State};
+use crate::{FILE_BYTES, Options, SnapshotSource, State};
 
 const KEYS: u8 = 48;
 const LEASE: LeaseId = LeaseId::new(7);
@@ -99,6 +99,7 @@ const PHRASES_PER_PROCESS: usize = 4;
 pub(super) type Script = Vec<(Action, Version)>;
 
 pub(super) struct Workload {
+    pub(super) options: Options,
     pub(super) model: Model,
     pub(super) scripts: Vec<Script>,
     /// The digests and snapshots of a node that has no faults, never merges, and keeps its values in its rows.
@@ -106,7 +107,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, cache_bytes: u64) -> Self {
         let mut author = Author { model: Model::new(), random: Rng::with_seed(seed) };
         let mut scripts = Vec::from_iter(PROCESSES.iter().map(|actions| author.script(actions)));
         for _ in 0..RANDOM_PROCESSES {
@@ -114,10 +115,10 @@ impl Workload {
             scripts.push(author.script(&phrases.concat()));
         }
         let (model, mut peer) = (author.model, BTreeMap::new());
-        let options =
-            crate::Options { large_value_bytes: usize::MAX, ..options().with_file_bytes(FILE_BYTES) };
+        let options = options(cache_bytes);
+        let plain = Options { large_value_bytes: usize::MAX, ..options.with_file_bytes(FILE_BYTES) };
         let disk = Arc::new(Disk::new(Image::default(), None));
-        let state = State::open_on(disk, Path::new(DIRECTORY), options).expect("open");
+        let state = State::open_on(disk, Path::new(DIRECTORY), plain).expect("open");
         for version in [Version::ZERO].into_iter().chain(scripts.iter().flatten().map(|(_, end)| *end)) {
             peer.entry(version).or_insert_with(|| {
                 model.replay(&state, version);
@@ -125,7 +126,7 @@ impl Workload {
                 (digest, chunks(&SnapshotSource::open(&state).expect("snapshot")).expect("chunks"))
             });
         }
-        Self { model, scripts, peer }
+        Self { options, model, scripts, peer }
     }
 }
 
