@@ -29,8 +29,8 @@ fn collect_all_garbage(state: &State) {
 }
 
 /// Opens a state in which a short log causes merges and cleaning.
-fn open_with_small_files(dir: &Path) -> State {
-    open_with(dir, Options { file_bytes: 16 << 10, ..options() })
+fn open_with_small_files(dir: &Path, cache_bytes: u64) -> State {
+    open_with(dir, Options { cache_bytes, file_bytes: 16 << 10, ..options() })
 }
 
 pub(super) fn restore(from: &State, to: &State) {
@@ -61,11 +61,11 @@ fn start_history(state: &State, is_on: bool) {
 }
 
 /// One state removes dead rows and is disturbed, one keeps them, and one is restored from that.
-fn run_model(seed: u64) {
+fn run_model((seed, cache_bytes): (u64, u64)) {
+    let open = |dir: &Path| open_with_small_files(dir, cache_bytes);
     let (dir, random) = (tempdir().expect("a directory"), &mut Rng::with_seed(seed));
     let model = Versions::random(1500, random);
-    let [mut state, lazy, restored] =
-        ["state", "lazy", "restored"].map(|name| open_with_small_files(&dir.path().join(name)));
+    let [mut state, lazy, restored] = ["state", "lazy", "restored"].map(|name| open(&dir.path().join(name)));
     let mut readers = Vec::new();
     while !model.between(state.applied().version, Version::new(u64::MAX)).is_empty() {
         let upto = Version::new(state.applied().version.get() + random.u64(1..20));
@@ -74,7 +74,7 @@ fn run_model(seed: u64) {
             0 => {
                 readers.clear();
                 drop(state);
-                state = open_with_small_files(&dir.path().join("state"));
+                state = open(&dir.path().join("state"));
             }
             1 => {
                 readers.clear();
@@ -119,13 +119,14 @@ fn run_model(seed: u64) {
 
 #[test]
 fn every_version_reads_as_in_the_model_and_all_nodes_agree() {
-    (1..=3).for_each(run_model);
+    // A move finds none, some or all of the rows that it replaces in the cache.
+    (1..).zip([0, 32 << 10, 32 << 20]).for_each(run_model);
 }
 
 #[test]
 fn readers_are_consistent_while_entries_are_applied_moved_and_pruned() {
     let (dir, random) = (tempdir().expect("a directory"), &mut Rng::with_seed(4));
-    let (model, state) = (Versions::random(4000, random), open_with_small_files(dir.path()));
+    let (model, state) = (Versions::random(4000, random), open_with_small_files(dir.path(), 1 << 20));
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for entries in model.log.chunks(7) {

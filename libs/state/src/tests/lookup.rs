@@ -55,17 +55,16 @@ fn only_a_counted_read_uses_the_disk() {
 }
 
 #[test]
-fn rows_that_were_read_are_resident_and_follow_later_writes() {
+fn written_rows_are_resident_and_follow_later_writes() {
     let dir = tempdir().expect("a directory");
     let state = open_cold(dir.path(), 1 << 20);
-    let id = write(&state, vec![put("a", "0"), put("small", "1"), put("large", noise(1000))]);
-    assert_eq!((value(&state, "small"), value(&state, "absent")), (Some("1".into()), None));
-    assert!(state.checksum(b"large", id).expect("read").is_some() && state.take_blocking_reads() > 0);
+    let id = write(&state, vec![put("a", "0"), put("small", "1"), put("large", noise(8 << 10))]);
     assert!(state.is_resident(b"small", Need::Value) && state.is_resident(b"large", Need::ValueUnless(id)));
-    assert!(!state.is_resident(b"large", Need::Value), "nobody has needed the value");
+    assert!(!state.is_resident(b"large", Need::Value), "large values would displace many rows");
+    assert_eq!((value(&state, "small"), state.take_blocking_reads()), (Some("1".into()), 0));
     assert_eq!(
-        (value(&state, "small"), value(&state, "absent"), state.take_blocking_reads()),
-        (Some("1".into()), None, 0)
+        (value(&state, "absent"), value(&state, "absent"), state.take_blocking_reads()),
+        (None, None, 1)
     );
 
     write(&state, vec![put("absent", "2"), delete("small"), put("large", "3")]);
@@ -76,16 +75,15 @@ fn rows_that_were_read_are_resident_and_follow_later_writes() {
 }
 
 #[test]
-fn writes_update_the_cache_and_evict_nothing() {
+fn writes_update_a_full_cache_and_evict_nothing() {
     let dir = tempdir().expect("a directory");
     let state = open_intercepted(dir.path(), options(), |_, _| Ok(())).expect("open");
     write(&state, vec![put("read", "old")]);
-    assert_eq!(value(&state, "read"), Some("old".into()));
-    let cached = state.cached_bytes();
     for batch in 0..200 {
         write(&state, (0..50).map(|key| put(format!("{batch}/{key}"), noise(200))).collect());
     }
-    assert!(cached > 0 && state.cached_bytes() == cached);
+    assert!(!state.is_resident(b"199/0", Need::Value) && state.cached_bytes() <= options().cache_bytes);
+    // Too large a batch to enter the cache.
     write(&state, (0..500).map(|key| put(key.to_string(), noise(200))).chain([put("read", "new")]).collect());
     assert_eq!((value(&state, "read"), state.take_blocking_reads()), (Some("new".into()), 0));
 }
