@@ -279,11 +279,6 @@ impl Batch {
         self.history.len()
     }
 
-    /// The changed keys and their last records; `None` for a deleted key.
-    pub(crate) fn data(&self) -> impl Iterator<Item = (&Bytes, Option<&Record>)> {
-        self.changes().map(|(key, changes)| (key, changes.latest.record.as_ref()))
-    }
-
     /// The changed leases and their last states; `None` for a removed lease.
     pub(crate) fn leases(&self) -> BTreeMap<LeaseId, Option<Lease>> {
         let mut last = BTreeMap::new();

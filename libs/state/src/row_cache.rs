@@ -1,4 +1,4 @@
-//! A cache for rows that were read. It saves the search of several runs, and the read of the value.
+//! A cache for rows of the database. It saves the search of several runs, and the read of the value.
 
 use std::sync::Weak;
 
@@ -8,17 +8,28 @@ use quick_cache::sync::Cache;
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::range::Projection;
+use quorumkv_tables::Address;
 
 use crate::Record;
+use crate::format::{DataRow, StoredValue};
 
 /// The approximate memory of a row, besides its key and value.
-const OVERHEAD_BYTES: usize = 256;
+const OVERHEAD_BYTES: usize = 288;
 
 /// The size of a shard. Its readers wait while its hash table grows.
 const SHARD_BYTES: u64 = 16 << 20;
 
 /// The cache remembers an evicted key for every two rows of this size that fit.
 const USUAL_ROW_BYTES: u64 = 2 << 10;
+
+/// A written value below this size is copied into the cache. The write buffer then frees whole pages of its allocator.
+const MAX_COPIED_BYTES: usize = 1 << 10;
+
+/// A written value from this size on enters the cache only in place of a cached one.
+const MAX_UNREAD_BYTES: usize = 8 << 10;
+
+/// A key that was written to the database, its record unless it was deleted, and the address of its value.
+pub(crate) type Written<'a> = (&'a [u8], Option<&'a Record>, Option<Address>);
 
 /// What a reader needs to know about a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,16 +57,23 @@ pub(crate) struct Row {
     pub(crate) checksum: Option<u32>,
     /// Whether the record has its value, and not an empty one.
     has_value: bool,
+    /// Where the value is, for a row of the database that does not have it inline.
+    address: Option<Address>,
 }
 
 impl Row {
     pub(crate) fn whole(record: Option<Record>) -> Self {
-        Self { checksum: record.as_ref().map(Record::checksum), record, has_value: true }
+        Self { checksum: record.as_ref().map(Record::checksum), record, has_value: true, address: None }
     }
 
-    pub(crate) fn without_value(record: &Record, checksum: Option<u32>) -> Self {
+    /// A row of the database with its value.
+    pub(crate) fn stored(record: Record, address: Option<Address>) -> Self {
+        Self { address, ..Self::whole(Some(record)) }
+    }
+
+    pub(crate) fn without_value(record: &Record, address: Address, checksum: u32) -> Self {
         let record = Record::new(record.id, Bytes::new()).with_meta(record.meta);
-        Self { record: Some(record), checksum, has_value: false }
+        Self { record: Some(record), checksum: Some(checksum), has_value: false, address: Some(address) }
     }
 
     pub(crate) fn satisfies(&self, need: Need) -> bool {
@@ -126,25 +144,48 @@ impl RowCache {
         self.cache.insert(key.into(), (row, pin));
     }
 
-    /// The database has new records for these keys. Only cached rows are updated: most keys are written, but not read.
-    pub(crate) fn write_through<'a>(&self, records: impl Iterator<Item = (&'a Bytes, Option<&'a Record>)>) {
-        if self.cache.is_empty() {
-            return;
+    /// What the database has for a key, if that is cached. It does not count as a use.
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<Option<DataRow>> {
+        let (Row { record, checksum, address, .. }, _) = self.cache.peek(key)?;
+        Some(record.map(|record| match address.zip(checksum) {
+            Some((address, checksum)) => {
+                DataRow { value: StoredValue::Logged { address, checksum }, ..record.into() }
+            }
+            None => record.into(),
+        }))
+    }
+
+    /// The database has these rows, of about so many bytes. They evict nothing, because a key that is only written is
+    /// worth less than one that was read: a full cache only updates the rows that it has.
+    pub(crate) fn write_through(&self, written: Vec<Written<'_>>, bytes: usize) {
+        let has_space = self.cache.weight() + 2 * bytes as u64 <= self.cache.capacity() / 8 * 7;
+        for (key, record, address) in written {
+            match record {
+                None => drop(self.cache.remove(key)),
+                Some(record) if has_space => {
+                    self.insert(key, self.written_row(key, record, address), Weak::new())
+                }
+                Some(record) if self.cache.contains_key(key) => {
+                    drop(self.cache.replace(
+                        key.into(),
+                        (self.written_row(key, record, address), Weak::new()),
+                        true,
+                    ));
+                }
+                Some(_) => {}
+            }
         }
-        for (key, record) in records {
-            let Some((old, pin)) = self.cache.peek(&**key) else { continue };
-            let row = match record {
-                None => {
-                    self.cache.remove(&**key);
-                    continue;
-                }
-                // With a copy, the write buffer frees whole pages of its allocator, and this thread frees its own rows.
-                Some(Record { id, value, meta, .. }) if old.has_value && old.record.is_some() => {
-                    Row::whole(Some(Record::new(*id, Bytes::copy_from_slice(value)).with_meta(*meta)))
-                }
-                Some(record) => Row::without_value(record, Some(record.checksum())),
-            };
-            drop(self.cache.replace(key[..].into(), (row, pin), true));
+    }
+
+    fn written_row(&self, key: &[u8], record: &Record, address: Option<Address>) -> Row {
+        let Record { id, value, meta, .. } = record;
+        let is_read = || self.cache.peek(key).is_some_and(|(row, _)| row.value_bytes() > 0);
+        match address {
+            Some(address) if value.len() >= MAX_UNREAD_BYTES && !is_read() => {
+                Row::without_value(record, address, record.checksum())
+            }
+            _ if value.len() >= MAX_COPIED_BYTES => Row::stored(record.clone(), address),
+            _ => Row::stored(Record::new(*id, Bytes::copy_from_slice(value)).with_meta(*meta), address),
         }
     }
 

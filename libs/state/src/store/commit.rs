@@ -6,12 +6,12 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::RowChange;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_tables::{self as tables, Edit};
+use quorumkv_tables::{self as tables, Access, Edit};
 
 use super::{REQUESTS_INTACT, RowWriter, Store, lock};
 use crate::batch::Batch;
 use crate::error::ApplyError;
-use crate::format::{self, META, PAST};
+use crate::format::{self, DATA, DataRow, META, PAST};
 use crate::ledger::Ledger;
 use crate::recent::Recent;
 
@@ -41,8 +41,6 @@ impl Store {
                 mutant!(FailedFlushDropsBatch => self.write_recent().moved(), else self.write_recent().unseal());
                 return Err(error);
             }
-            // Until the batch leaves the write buffer, readers find its keys there.
-            self.rows.write_through(batch.data());
             self.write_recent().moved();
             self.moved_bytes.fetch_add(batch.bytes as u64, Ordering::Relaxed);
             if let Some(deletes) = batch.deletes() {
@@ -58,8 +56,14 @@ impl Store {
         let mut keys = Vec::from_iter(batch.changes().map(|(key, changes)| (head(key), key, changes)));
         keys.sort_unstable_by_key(|&(head, key, _)| (head, key));
         let mut history = Vec::with_capacity(batch.history_len());
+        let mut written = Vec::with_capacity(keys.len());
         for (_, key, changes) in keys {
-            out.change_key(&before, (key, changes), history_from, &mut history)?;
+            let stored = match self.rows.peek(key) {
+                Some(cached) => cached,
+                None => before.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()?,
+            };
+            let address = out.change_key(stored, (key, changes), history_from, &mut history)?;
+            written.push((&**key, changes.latest.record.as_ref(), address));
         }
         drop(before);
         history.sort_unstable_by_key(|(id, _)| *id);
@@ -69,7 +73,10 @@ impl Store {
             ledger.add(id.version, change.size());
         }
         change_meta(&mut out.edit, batch);
-        Ok(self.write(out.edit, batch.applied, ledger)?)
+        self.write(out.edit, batch.applied, ledger)?;
+        // Until the batch leaves the write buffer, readers find its keys there.
+        self.rows.write_through(written, batch.bytes);
+        Ok(())
     }
 
     /// The compaction mark in the database. A newer one in the write buffer does not count: snapshots are taken from the

@@ -106,16 +106,16 @@ fn read_stored(snapshot: &Snapshot, key: &[u8], need: Need, access: Access) -> R
         return Ok(Row::whole(None));
     };
     let record = |value| Record::new(id, value).with_meta(meta);
-    let value = match value {
-        StoredValue::Inline(value) => value,
+    let (value, address) = match value {
+        StoredValue::Inline(value) => (value, None),
         StoredValue::Logged { address, checksum } => {
-            let omitted = Row::without_value(&record(Bytes::new()), Some(checksum));
+            let omitted = Row::without_value(&record(Bytes::new()), address, checksum);
             if omitted.satisfies(need) {
                 return Ok(omitted);
             }
             // The row cache gets the value, and its neighbours are unrelated.
-            snapshot.value(address, Access { fills_cache: false, ..access })?
+            (snapshot.value(address, Access { fills_cache: false, ..access })?, Some(address))
         }
     };
-    Ok(Row::whole(Some(record(value))))
+    Ok(Row::stored(record(value), address))
 }

@@ -5,11 +5,10 @@
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
-use quorumkv_tables::{self as tables, Access, Edit, Snapshot};
+use quorumkv_tables::{self as tables, Address, Edit};
 
 use crate::Record;
 use crate::batch::{Change, KeyChanges};
-use crate::error::ApplyError;
 use crate::format::{self, ATTACHED, CHANGES, ChangeId, ChangeRow, DATA, DataRow, PAST, StoredValue};
 
 /// Changes for the keyspace `changes`.
@@ -29,17 +28,19 @@ impl RowWriter {
         Self { edit, large_value_bytes, key: Vec::new(), row: Vec::new() }
     }
 
-    /// Adds the changes of a key. Those from `history_from` on keep the rows that they replace, and are added to
-    /// `history`.
+    /// Adds the changes of a key that has this stored row, and returns the address of its last value. The changes from
+    /// `history_from` on keep the rows that they replace, and are added to `history`.
     pub(super) fn change_key<'a>(
         &mut self,
-        before: &Snapshot,
+        mut stored: Option<DataRow>,
         (key, changes): (&'a [u8], &KeyChanges),
         history_from: Option<Version>,
         history: &mut History<'a>,
-    ) -> Result<(), ApplyError> {
+    ) -> tables::Result<Option<Address>> {
         let latest = changes.latest.record.as_ref();
-        let mut stored = self.replace_stored(before, key, latest)?;
+        if let Some(stored) = &stored {
+            self.replace_stored(key, stored, latest);
+        }
         let mut previous: Option<&Change> = None;
         for change in changes.iter() {
             let (stored, buffered) =
@@ -58,21 +59,13 @@ impl RowWriter {
             };
             history.push((id, ChangeRow::new(key, replaced_length)));
         }
-        Ok(latest.map_or(Ok(()), |record| self.put(key, record))?)
+        latest.map_or(Ok(None), |record| self.put(key, record))
     }
 
-    /// Returns the stored row of a key, and deletes the rows that `latest` does not overwrite.
-    fn replace_stored(
-        &mut self,
-        before: &Snapshot,
-        key: &[u8],
-        latest: Option<&Record>,
-    ) -> Result<Option<DataRow>, ApplyError> {
-        let stored = before.get(DATA, key, Access::CACHED, |row| {
-            self.edit.count_replaced(DATA, key, row.len());
-            DataRow::decode(row)
-        });
-        let Some(stored) = stored?.transpose()? else { return Ok(None) };
+    /// Counts the rows that `latest` replaces, and deletes those that it does not overwrite.
+    fn replace_stored(&mut self, key: &[u8], stored: &DataRow, latest: Option<&Record>) {
+        stored.encode(&mut self.row);
+        self.edit.count_replaced(DATA, key, self.row.len());
         if latest.is_none() {
             self.edit.delete(DATA, key);
         }
@@ -83,17 +76,17 @@ impl RowWriter {
                 self.edit.delete(ATTACHED, &attached);
             }
         }
-        Ok(Some(stored))
     }
 
-    /// Adds the current record of a key.
-    pub(crate) fn put(&mut self, key: &[u8], record: &Record) -> tables::Result<()> {
+    /// Adds the current record of a key, and returns the address of its value.
+    pub(crate) fn put(&mut self, key: &[u8], record: &Record) -> tables::Result<Option<Address>> {
         if let Some(lease) = record.meta.lease {
             self.edit.put(ATTACHED, &format::attached_key(lease, key), &[]);
         }
-        self.store_value(record)?.encode(&mut self.row);
+        let row = self.store_value(record)?;
+        row.encode(&mut self.row);
         self.edit.put(DATA, key, &self.row);
-        Ok(())
+        Ok(row.address())
     }
 
     /// Adds a record that was replaced at a version, and returns its [length](DataRow::record_length).
