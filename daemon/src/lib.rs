@@ -17,6 +17,7 @@
 //! | `recover` | `kvd recover`, `kvd restore`: a new cluster from the surviving data of an old one, or from a backup |
 
 mod admin;
+pub mod allocator;
 pub mod command_line;
 pub mod config;
 mod console;

@@ -6,5 +6,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    kvd::allocator::tune();
     quorumkv_server::main::<kvd::program::Kvd>()
 }
