@@ -110,6 +110,7 @@ async fn run_with(options: &Options, cluster: &Arc<Cluster>) -> Result<Report> {
     let mut problems = std::mem::take(&mut storm.problems);
     problems.extend(verdict::read_everything(cluster, &recorder, &keys).await?);
     problems.extend(verdict::panics(cluster));
+    problems.extend(verdict::damaged_states(cluster));
     let losses = verdict::losses(cluster);
     problems.extend(losses.problems);
     problems.extend(cluster.problems());

@@ -114,6 +114,19 @@ pub(crate) fn panics(cluster: &Cluster) -> Vec<String> {
     panics.collect()
 }
 
+/// The first damage to its state that each node has logged. No fault corrupts a state, and the automatic repair would
+/// hide a bug of the store.
+pub(crate) fn damaged_states(cluster: &Cluster) -> Vec<String> {
+    const WORDS: [&str; 4] =
+        ["the state is damaged", "state differs from", "states differ", "written again from memory"];
+    let damaged = cluster.testbed().nodes().iter().filter_map(|node| {
+        let log = node.logged();
+        let line = log.lines().find(|line| WORDS.iter().any(|words| line.contains(words)))?;
+        Some(format!("n{} found a damaged state: {line}", node.number()))
+    });
+    damaged.collect()
+}
+
 /// Why nodes have discarded their identities, with counts.
 #[derive(Default, Debug)]
 pub(crate) struct Losses {
