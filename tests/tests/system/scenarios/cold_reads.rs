@@ -30,7 +30,8 @@ async fn no_task_reads_the_disk_for_a_single_key() -> Result<()> {
     for node in NODES {
         builder = builder.arg_of(node, format!("--data-dir={}/{node}", tmpfs.path().display()));
     }
-    let cluster = builder.start_with_zookeeper().await?;
+    // A comparison of the states would fill the cache.
+    let cluster = builder.arg("--cache-mib=0").start_with_zookeeper().await?;
     let (client, large) = (cluster.client(), "v".repeat(20_000));
     let mut versions = Vec::new();
     for key in ["quorum", "large", "local", "set", "deleted"] {
@@ -53,15 +54,14 @@ async fn no_task_reads_the_disk_for_a_single_key() -> Result<()> {
     let prefetches = total(&cluster, "kvd_prefetches_total").await?;
     ensure!(prefetches >= 9.0, "only {prefetches} requests and samples waited for the disk");
 
-    // A node publishes its blocking reads together with the size of its cache, so a growth marks a later report.
-    for node in NODES {
-        // The cache keeps the absence of this key, which is larger than all the rows above.
-        cluster.client_of(&[node]).get_with("m".repeat(60_000), LOCAL).await?;
+    // A node publishes its blocking reads just after the number of leases, so two changes of that enclose a report.
+    for leases in [3.0, 6.0] {
+        client.grant(Duration::from_secs(600)).await?;
         let is_reported = async || -> Result<()> {
-            ensure!(cluster.metric(node, "kvd_row_cache_bytes").await? > 60_000.0, "the cache has not grown");
+            ensure!(total(&cluster, "kvd_leases").await? >= leases, "a node has not counted the lease");
             Ok(())
         };
-        wait_until(WAIT_TIMEOUT, "the node reports its cache again", is_reported).await?;
+        wait_until(WAIT_TIMEOUT, "the nodes report again", is_reported).await?;
     }
     ensure!(total(&cluster, "kvd_blocking_reads_total").await? < 1.0, "a task has read the disk");
     Ok(cluster.end().await?)
