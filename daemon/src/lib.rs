@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `program`, `command_line` | the commands of `kvd`, and its exit codes |
 //! | `config`, `data_dir`, `files` | the settings, the identity and the directory of the node, its open files |
+//! | `allocator` | the settings of mimalloc |
 //! | `shell` | the owner of the replica; start and end of a node |
 //! | `serve` | the listener, clients, forwarding to the leader |
 //! | `shared` | state shared by a node's tasks, messages to the owner, reply queues |

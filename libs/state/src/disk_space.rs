@@ -235,6 +235,12 @@ impl DiskSpace {
     /// Records that a write failed for lack of space, which a later measurement might miss.
     pub(crate) fn record_exhausted(&self) {
         let free = self.free();
+        // A large flush needs more than the usual inodes, and has returned them by now.
+        if (MIN_FREE_INODES..RESERVED_INODES).contains(&free.inodes)
+            && self.reserve().release_inode().unwrap_or(false)
+        {
+            return;
+        }
         if free.bytes >= 2 * MIN_FREE_BYTES && free.inodes >= MIN_FREE_INODES {
             self.has_hit_quota.store(true, Ordering::Relaxed);
         }

@@ -15,14 +15,14 @@ use crate::{Options, Shared};
 /// How long compacted history stays, unless the disk is full. The gets of a transaction are replayed from it.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long a node counts as busy after a large batch.
+/// How long a node counts as busy after its write buffer has held a sixty-fourth of its size.
 const QUIET: Duration = Duration::from_secs(4);
 
 /// The bytes that maintenance may process for each byte that was moved. That keeps up with writes, in short pauses.
 const WORK_FACTOR: u64 = 4;
 
-/// With more runs in a keyspace, merges go on until they have caught up. That is backpressure on writes.
-const MAX_RUNS: usize = 48;
+/// Each further run in a keyspace adds as much work again. That is backpressure on writes.
+const MAX_RUNS: usize = 32;
 
 /// What optional checkpoints may write: so many bytes a second, and a share of the tables that they keep or free.
 const CHECKPOINT_BYTES_PER_SECOND: u64 = 32 << 10;
@@ -72,7 +72,9 @@ impl Pacer {
     }
 
     fn pace(&mut self, store: &Store, moved_bytes: u64, is_full: bool) -> Pace {
-        if moved_bytes >= store.options().recent_bytes as u64 / 8 {
+        if moved_bytes + store.buffered_bytes().unwrap_or(0) as u64
+            >= store.options().recent_bytes as u64 / 64
+        {
             self.busy_at = Some(Instant::now());
         }
         self.peak_bytes = is_full.then(|| store.usage().stored_bytes.max(self.peak_bytes.unwrap_or(0)));
@@ -122,7 +124,8 @@ impl Shared {
         if let Some(mark) = pacer.due_mark(&store, pace) {
             store.expire_before(mark)?;
         }
-        let mut budget = (WORK_FACTOR * moved_bytes).max(self.options.file_bytes);
+        let excess_runs = store.usage().runs.saturating_sub(MAX_RUNS) as u64;
+        let mut budget = (1 + excess_runs) * (WORK_FACTOR * moved_bytes).max(self.options.file_bytes);
         let last = loop {
             let step = self.maintain(&store, pace)?;
             let backlog = store.database().backlog();
@@ -132,12 +135,13 @@ impl Shared {
                 pacer.checkpointed_at = Instant::now();
             }
             let Step::Worked(bytes) = step else { break step };
-            budget = budget.saturating_sub(bytes);
-            store.measure();
-            if budget == 0 && store.usage().runs <= MAX_RUNS {
+            // Even a step that copies nothing takes time.
+            budget = budget.saturating_sub(bytes.max(self.options.file_bytes / 64));
+            if budget == 0 {
                 return Ok(true);
             }
         };
+        store.measure();
         self.needs_log_space.store(last == Step::NoSpace || pacer.has_shrunk(&store), Ordering::Relaxed);
         Ok(false)
     }

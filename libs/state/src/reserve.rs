@@ -21,7 +21,7 @@ const DRAFT: &str = "reserve.new";
 pub(crate) const RELEASE_BYTES: u64 = 16 << 20;
 
 /// The number of reserved inodes.
-pub(crate) const RESERVED_INODES: u64 = 12;
+pub(crate) const RESERVED_INODES: u64 = 24;
 
 /// The reserve in one directory.
 #[derive(Debug)]

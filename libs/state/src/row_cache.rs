@@ -9,6 +9,7 @@ use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::range::Projection;
 use quorumkv_tables::Address;
+use smallvec::SmallVec;
 
 use crate::Record;
 use crate::format::{DataRow, StoredValue};
@@ -28,8 +29,8 @@ const MAX_COPIED_BYTES: usize = 1 << 10;
 /// A written value from this size on enters the cache only in place of a cached one.
 const MAX_UNREAD_BYTES: usize = 8 << 10;
 
-/// A key that was written to the database, its record unless it was deleted, and the address of its value.
-pub(crate) type Written<'a> = (&'a [u8], Option<&'a Record>, Option<Address>);
+/// A short key is inline, which saves each lookup a miss of the processor's cache.
+type Key = SmallVec<[u8; 32]>;
 
 /// What a reader needs to know about a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,6 +77,15 @@ impl Row {
         Self { record: Some(record), checksum: Some(checksum), has_value: false, address: Some(address) }
     }
 
+    fn to_stored(&self) -> Option<DataRow> {
+        let Record { id, meta, value, .. } = self.record.as_ref()?;
+        let value = match self.address.zip(self.checksum) {
+            Some((address, checksum)) => StoredValue::Logged { address, checksum },
+            None => StoredValue::Inline(value.clone()),
+        };
+        Some(DataRow { id: *id, meta: *meta, value })
+    }
+
     pub(crate) fn satisfies(&self, need: Need) -> bool {
         self.has_value
             || match need {
@@ -98,25 +108,25 @@ type Cached = (Row, Weak<()>);
 /// Cached rows. They are as in the database after the last batch that has left the write buffer, except that the
 /// keys of the batch that is being moved may be as after it. No reader looks for those here.
 pub(crate) struct RowCache {
-    cache: Cache<Box<[u8]>, Cached, Policy, RandomState, Policy>,
+    cache: Cache<Key, Cached, Policy, RandomState, Policy>,
 }
 
 #[derive(Clone, Copy)]
 struct Policy;
 
-impl Weighter<Box<[u8]>, Cached> for Policy {
-    fn weight(&self, key: &Box<[u8]>, (row, _): &Cached) -> u64 {
+impl Weighter<Key, Cached> for Policy {
+    fn weight(&self, key: &Key, (row, _): &Cached) -> u64 {
         // An allocator rounds up by an eighth at most.
         ((key.len() + row.value_bytes()) / 8 * 9 + OVERHEAD_BYTES) as u64
     }
 }
 
-impl Lifecycle<Box<[u8]>, Cached> for Policy {
+impl Lifecycle<Key, Cached> for Policy {
     type RequestState = ();
 
     fn begin_request(&self) {}
 
-    fn is_pinned(&self, _: &Box<[u8]>, (_, pin): &Cached) -> bool {
+    fn is_pinned(&self, _: &Key, (_, pin): &Cached) -> bool {
         pin.strong_count() > 0
     }
 }
@@ -141,40 +151,44 @@ impl RowCache {
 
     /// Adds a row that was read from the database.
     pub(crate) fn insert(&self, key: &[u8], row: Row, pin: Weak<()>) {
-        self.cache.insert(key.into(), (row, pin));
+        self.cache.insert(Key::from_slice(key), (row, pin));
     }
 
     /// What the database has for a key, if that is cached. It does not count as a use.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<Option<DataRow>> {
-        let (Row { record, checksum, address, .. }, _) = self.cache.peek(key)?;
-        Some(record.map(|record| match address.zip(checksum) {
-            Some((address, checksum)) => {
-                DataRow { value: StoredValue::Logged { address, checksum }, ..record.into() }
-            }
-            None => record.into(),
-        }))
+        let mut found = None;
+        // The cache's own `peek` would clone the value, which allocates a reference count.
+        self.cache.remove_if(key, |(row, _)| {
+            found = Some(row.to_stored());
+            false
+        });
+        found
     }
 
-    /// The database has these rows, of about so many bytes. They evict nothing, because a key that is only written is
-    /// worth less than one that was read: a full cache only updates the rows that it has.
-    pub(crate) fn write_through(&self, written: Vec<Written<'_>>, bytes: usize) {
-        let has_space = self.cache.weight() + 2 * bytes as u64 <= self.cache.capacity() / 8 * 7;
-        for (key, record, address) in written {
-            match record {
-                None => drop(self.cache.remove(key)),
-                Some(record) if has_space => {
-                    self.insert(key, self.written_row(key, record, address), Weak::new())
-                }
-                Some(record) if self.cache.contains_key(key) => {
-                    drop(self.cache.replace(
-                        key.into(),
-                        (self.written_row(key, record, address), Weak::new()),
-                        true,
-                    ));
-                }
-                Some(_) => {}
-            }
+    /// Whether written rows of so many bytes may enter the cache. They must evict nothing: a key that is only written
+    /// is worth less than one that was read.
+    pub(crate) fn has_space_for(&self, bytes: usize) -> bool {
+        self.cache.weight() + 2 * bytes as u64 <= self.cache.capacity() / 8 * 7
+    }
+
+    /// The key is being written to the database. Unless the cache `has_space`, only a cached row is updated.
+    pub(crate) fn write_through(
+        &self,
+        key: &[u8],
+        record: &Record,
+        address: Option<Address>,
+        has_space: bool,
+    ) {
+        let row = || (self.written_row(key, record, address), Weak::new());
+        if has_space {
+            self.cache.insert(Key::from_slice(key), row());
+        } else if self.cache.contains_key(key) {
+            drop(self.cache.replace(Key::from_slice(key), row(), true));
         }
+    }
+
+    pub(crate) fn remove(&self, key: &[u8]) {
+        self.cache.remove(key);
     }
 
     fn written_row(&self, key: &[u8], record: &Record, address: Option<Address>) -> Row {

@@ -151,7 +151,12 @@ impl Database {
     #[must_use]
     pub fn pinned_bytes(&self) -> u64 {
         let writer = self.writer();
-        writer.retired.iter().filter(|table| Arc::strong_count(table) > 1).map(|table| u64::from(table.length)).sum()
+        writer
+            .retired
+            .iter()
+            .filter(|table| Arc::strong_count(table) > 1)
+            .map(|table| u64::from(table.length))
+            .sum()
     }
 
     /// Reads the manifest back. If it is damaged, the next checkpoint repairs it from memory.

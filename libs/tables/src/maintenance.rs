@@ -54,11 +54,7 @@ impl Task {
     /// About the most that it writes.
     pub(crate) fn space(&self, layout: &Layout, options: &Options) -> u64 {
         match self {
-            Self::Merge { tree, run } => layout.trees[*tree].runs[*run..]
-                .iter()
-                .map(Run::row_bytes)
-                .sum::<u64>()
-                .min(options.row_file_bytes()),
+            Self::Merge { tree, run } => merge_space(&layout.trees[*tree], *run, layout.mark, options),
             Self::Clean(segments) => {
                 let live = |segment: &Segment| u64::from(segment.table.length) - segment.garbage_bytes();
                 layout.segments[segments.clone()].iter().map(live).sum()
@@ -80,19 +76,38 @@ impl Task {
     }
 }
 
+/// A step writes one table. But an input is freed only after its last row, so a merge grows by up to a table for each
+/// run, and does not begin unless that fits.
+fn merge_space(tree: &Tree, first: usize, mark: u64, options: &Options) -> u64 {
+    let sizes = tree.runs[first..].iter().map(Run::row_bytes);
+    let (total, table) = (sizes.clone().sum::<u64>(), options.row_file_bytes());
+    if tree.runs[first].inputs > 0 {
+        return total.min(table);
+    }
+    let dropped = if first == 0 { obsolete_bytes(tree, mark) } else { 0 };
+    let growth = table + sizes.map(|size| size.min(table)).sum::<u64>();
+    growth.min(total.saturating_sub(dropped)).max(total.min(table))
+}
+
 /// The tasks that are due, the most urgent first.
 pub(crate) fn plan(layout: &Layout, options: &Options, allowance: Allowance) -> Vec<Task> {
     let mut merges = Vec::from_iter(
         (0..layout.trees.len()).filter_map(|tree| Some((tree, due_merge(layout, options, tree)?))),
     );
     // Short merges come first, so that a long one does not let the runs of other keyspaces pile up.
-    merges.sort_by_cached_key(|&(tree, run)| {
+    let size = |&(tree, run): &(usize, usize)| {
         layout.trees[tree].runs[run..].iter().map(Run::row_bytes).sum::<u64>()
-    });
+    };
+    merges.sort_by_cached_key(size);
     merges.extend(due_sweep(layout, allowance).map(|tree| (tree, 0)));
+    // Cleaning frees space sooner than a long merge. But it would copy the values that expired rows are about to release.
+    let (urgent, long): (Vec<_>, Vec<_>) = merges.into_iter().partition(|merge| {
+        size(merge) <= options.file_bytes
+            || (merge.1 == 0 && expired_bytes(&layout.trees[merge.0], layout.mark) > 0)
+    });
     let cleanings = [due_cleaning(layout, options, allowance), due_join(&layout.segments, options)];
-    let merges = merges.into_iter().map(|(tree, run)| Task::Merge { tree, run });
-    merges.chain(cleanings.into_iter().flatten().map(Task::Clean)).collect()
+    let merges = |merges: Vec<_>| merges.into_iter().map(|(tree, run)| Task::Merge { tree, run });
+    merges(urgent).chain(cleanings.into_iter().flatten().map(Task::Clean)).chain(merges(long)).collect()
 }
 
 /// Size-tiered merging. The runs that arrive during a merge are merged among themselves before it continues.
@@ -128,12 +143,14 @@ fn outweighed(
 fn due_sweep(layout: &Layout, allowance: Allowance) -> Option<usize> {
     let is_ready = |tree: &Tree| !tree.runs.is_empty() && tree.runs.iter().all(|run| run.inputs == 0);
     let trees = layout.trees.iter().enumerate().filter(|(_, tree)| is_ready(tree));
-    let trees = Vec::from_iter(
-        trees.map(|(index, tree)| (tree.obsolete_bytes.max(expired_bytes(tree, layout.mark)), index)),
-    );
+    let trees = Vec::from_iter(trees.map(|(index, tree)| (obsolete_bytes(tree, layout.mark), index)));
     let total = layout.tables().map(|table| table.row_bytes).sum();
     let is_due = trees.iter().map(|(bytes, _)| bytes).sum::<u64>() > allowance.of(total) / 3;
     trees.into_iter().max().filter(|_| is_due).map(|(_, index)| index)
+}
+
+fn obsolete_bytes(tree: &Tree, mark: u64) -> u64 {
+    tree.obsolete_bytes.max(expired_bytes(tree, mark))
 }
 
 /// The size of the expired rows, if the times in each table are spread evenly.

@@ -11,6 +11,9 @@ use crate::table::Access;
 /// After this many consecutive tombstones, a seek may be cheaper than further steps.
 const GAP_ROWS: u64 = 16;
 
+/// A walk through tombstones records its progress at this interval.
+const PROGRESS_ROWS: u64 = 4096;
+
 /// The keys from the first on, and before the second if there is one.
 pub type Interval = (Bytes, Option<Bytes>);
 
@@ -58,7 +61,7 @@ impl<'a> Scan<'a> {
         self.advance()?;
         self.is_done = match self.row() {
             Some((_, Some(_))) => false,
-            Some((first, None)) => !self.skip_tombstones(Bytes::copy_from_slice(first))?,
+            Some((first, None)) => !self.skip_tombstones(&Bytes::copy_from_slice(first))?,
             None => true,
         };
         let row = self.cursor.as_ref().filter(|_| !self.is_done).and_then(Cursor::row);
@@ -94,7 +97,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Passes the tombstones from `first` on, and records them as a gap if they are many. Returns whether a row follows.
-    fn skip_tombstones(&mut self, first: Bytes) -> Result<bool> {
+    fn skip_tombstones(&mut self, first: &Bytes) -> Result<bool> {
         let (mut count, mut last) = (0_u64, Vec::new());
         while let Some((key, None)) = self.row() {
             count += 1;
@@ -110,16 +113,24 @@ impl<'a> Scan<'a> {
                     }
                     self.cursor = None;
                 }
+                // The next commit inherits only what is known by then, and may come before a long walk ends.
+                if count.is_multiple_of(PROGRESS_ROWS) {
+                    self.record_gap(first, &last);
+                }
             }
             self.advance()?;
         }
         self.tombstones += count;
         if count >= GAP_ROWS {
-            self.tree.gaps.add(match self.walk.direction {
-                Direction::Ascending => first..successor(&last),
-                Direction::Descending => last.into()..successor(&first),
-            });
+            self.record_gap(first, &last);
         }
         Ok(self.row().is_some())
+    }
+
+    fn record_gap(&self, first: &Bytes, last: &[u8]) {
+        self.tree.gaps.add(match self.walk.direction {
+            Direction::Ascending => first.clone()..successor(last),
+            Direction::Descending => Bytes::copy_from_slice(last)..successor(first),
+        });
     }
 }

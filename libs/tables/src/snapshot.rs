@@ -14,6 +14,9 @@ use crate::options::{Address, Keyspace};
 use crate::scan::{Interval, Scan};
 use crate::table::Access;
 
+/// A larger value would evict many blocks, and takes too long to decompress for a reader that must not wait.
+const LARGE_VALUE_BYTES: u32 = 128 << 10;
+
 /// The database after one commit. It keeps replaced tables on the disk. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
@@ -76,7 +79,10 @@ impl Snapshot {
     }
 
     /// A value that is not released.
-    pub fn value(&self, address: Address, access: Access) -> Result<Bytes> {
+    pub fn value(&self, address: Address, mut access: Access) -> Result<Bytes> {
+        if address.length > LARGE_VALUE_BYTES {
+            access = access.waits.then_some(Access::ONCE).ok_or(Error::WouldBlock)?;
+        }
         let segment = self.layout.segment_of(address.ordinal).map(|index| &self.layout.segments[index]);
         let row = segment.map(|segment| segment.table.find(&address.ordinal.to_be_bytes(), access));
         let value = row.transpose()?.flatten().and_then(|(block, row)| block.owned_value(row));

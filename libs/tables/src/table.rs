@@ -22,9 +22,6 @@ use crate::index::Index;
 /// A larger frame takes too long for a reader that must not wait, even from the page cache.
 const MAX_RESIDENT_BYTES: usize = 128 << 10;
 
-/// A larger block has one large value, and would evict many small ones.
-const MAX_CACHED_BLOCK_BYTES: usize = 128 << 10;
-
 /// How a read treats the cache and the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Access {
@@ -145,9 +142,8 @@ impl Table {
         self.load(0, self.index_at..self.length, access, Index::is_valid).map(Index::new)
     }
 
-    pub(crate) fn block(&self, index: &Index, block: usize, mut access: Access) -> Result<Block> {
+    pub(crate) fn block(&self, index: &Index, block: usize, access: Access) -> Result<Block> {
         let place = index.frame(block);
-        access.fills_cache &= place.len() <= MAX_CACHED_BLOCK_BYTES;
         self.load(1 + self.filter_pages as usize + block, place, access, Block::is_valid).map(Block::new)
     }
 

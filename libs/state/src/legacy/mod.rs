@@ -50,7 +50,8 @@ pub(crate) fn convert(
         if !error.is_out_of_space() {
             return Err(error);
         }
-        let needed = needed.max(size(new) + MARGIN_BYTES);
+        // The estimate was too low, by an unknown amount.
+        let needed = 2 * needed.max(size(new));
         state_dir.remove_all_but(Some(old))?;
         return Err(OpenStateError::NoSpaceToConvert { needed });
     }

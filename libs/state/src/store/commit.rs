@@ -35,6 +35,8 @@ impl Store {
             }
             let Some((batch, history_from)) = self.read_recent().next_to_move() else { break };
             if let Err(error) = self.commit(&batch, history_from) {
+                // The next attempt must not take its own rows for those that it replaces.
+                batch.changes().for_each(|(key, _)| self.rows.remove(key));
                 drop(batch);
                 // No batch is sealed meanwhile, whose results would begin after those that return to it.
                 let _requests = self.write_requests();
@@ -56,14 +58,18 @@ impl Store {
         let mut keys = Vec::from_iter(batch.changes().map(|(key, changes)| (head(key), key, changes)));
         keys.sort_unstable_by_key(|&(head, key, _)| (head, key));
         let mut history = Vec::with_capacity(batch.history_len());
-        let mut written = Vec::with_capacity(keys.len());
+        let has_space = self.rows.has_space_for(batch.bytes);
         for (_, key, changes) in keys {
             let stored = match self.rows.peek(key) {
                 Some(cached) => cached,
                 None => before.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()?,
             };
             let address = out.change_key(stored, (key, changes), history_from, &mut history)?;
-            written.push((&**key, changes.latest.record.as_ref(), address));
+            // Until the batch leaves the write buffer, readers find its keys there.
+            match &changes.latest.record {
+                Some(record) => self.rows.write_through(key, record, address, has_space),
+                None => self.rows.remove(key),
+            }
         }
         drop(before);
         history.sort_unstable_by_key(|(id, _)| *id);
@@ -73,10 +79,7 @@ impl Store {
             ledger.add(id.version, change.size());
         }
         change_meta(&mut out.edit, batch);
-        self.write(out.edit, batch.applied, ledger)?;
-        // Until the batch leaves the write buffer, readers find its keys there.
-        self.rows.write_through(written, batch.bytes);
-        Ok(())
+        Ok(self.write(out.edit, batch.applied, ledger)?)
     }
 
     /// The compaction mark in the database. A newer one in the write buffer does not count: snapshots are taken from the

@@ -251,7 +251,7 @@ impl View {
     }
 
     /// The value of a row; nothing if it is omitted.
-    pub(crate) fn value(&self, value: StoredValue, values: Values) -> Result<Bytes, ReadError> {
+    fn value(&self, value: StoredValue, values: Values) -> Result<Bytes, ReadError> {
         match (value, values) {
             (_, Values::Omit) => Ok(Bytes::new()),
             (StoredValue::Inline(value), Values::Read) => Ok(value),
