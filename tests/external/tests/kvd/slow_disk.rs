@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use quorumkv_disks::volume::Volume;
 use quorumkv_tests::cluster::compare_states::wait_identical;
 use quorumkv_tests::cluster::writers::Load;
 use quorumkv_tests::cluster::{Cluster, SlowDisk};
@@ -45,11 +46,14 @@ async fn a_bug_in_the_read_rule_is_found_and_shown() -> Result<()> {
     let slow = SlowDisk::of(behind, Duration::from_millis(100))?;
     let page = place.path().join("violation.html");
     let html = page.to_str().context("a path of text")?;
-    let arguments = ["verify", "--seconds", "10", "--html", html, "--history", "/dev/full", "-o", "json"];
+    let full = Volume::tmpfs("size=1m")?;
+    full.take_all_bytes()?;
+    let history = full.path().join("history.jsonl").display().to_string();
+    let arguments = ["verify", "--seconds", "10", "--html", html, "--history", &history, "-o", "json"];
     let ran = run_kvctl(&ports, &arguments).await?;
     let told = String::from_utf8_lossy(&ran.stderr).into_owned();
     ensure!(ran.status.code() == Some(10), "{:?}: {told}", ran.status);
-    ensure!(told.contains("/dev/full is incomplete"), "{told}");
+    ensure!(told.contains(&format!("{history} is incomplete")), "{told}");
     let json: Value = serde_json::from_slice(&ran.stdout)?;
     ensure!(json["verdict"] == "violation" && json["cleaned_up"] == true, "{json}");
     let shown = std::fs::read_to_string(&page)?;
