@@ -5,8 +5,8 @@ use quorumkv_protocol::Version;
 
 use crate::format::{Malformed, take};
 
-/// A bucket is closed at this fraction of the total, but not below a minimum. So their number grows with the
-/// logarithm of the size, and the error stays near one percent.
+/// A bucket of several versions holds at most this fraction of the total, or a minimum. So their number grows with
+/// the logarithm of the size, and the error stays near one percent.
 const BUCKETS_PER_TOTAL: u64 = 128;
 const MIN_BUCKET_BYTES: u64 = 1 << 10;
 
@@ -41,10 +41,13 @@ impl Ledger {
     pub(crate) fn add(&mut self, version: Version, bytes: u64) {
         let capacity = (self.total / BUCKETS_PER_TOTAL).max(MIN_BUCKET_BYTES);
         self.total += bytes;
-        match self.buckets.last_mut() {
-            Some(bucket) if bucket.bytes < capacity || version <= bucket.last => {
-                bucket.last = bucket.last.max(version);
-                bucket.bytes += bytes;
+        match &mut self.buckets[..] {
+            [.., newest] if version <= newest.last => newest.bytes += bytes,
+            // A version joins a bucket only when its size is known. A large one, such as the delete of a range, keeps
+            // its own: a compaction at that version must not spread its bytes over the earlier ones.
+            [.., earlier, newest] if earlier.bytes + newest.bytes <= capacity => {
+                (earlier.last, earlier.bytes) = (newest.last, earlier.bytes + newest.bytes);
+                *newest = Bucket { first: version, last: version, bytes };
             }
             _ => self.buckets.push(Bucket { first: version, last: version, bytes }),
         }
@@ -103,6 +106,17 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_compaction_at_a_large_delete_still_counts_all_of_it() {
+        let (mut ledger, delete) = (Ledger::default(), Version::new(20));
+        (1..20).for_each(|put| ledger.add(Version::new(put), 40));
+        [40, 100 << 20].into_iter().for_each(|bytes| ledger.add(delete, bytes));
+        (21..30).for_each(|put| ledger.add(Version::new(put), 40));
+        assert_eq!(ledger.compact(delete), 19 * 40);
+        assert_eq!(ledger.start_within(delete, 16 << 20), delete.next());
+        assert_eq!(ledger.compact(delete.next()), 40 + (100 << 20));
+    }
 
     #[test]
     fn a_large_history_has_few_buckets_and_a_small_error() {
