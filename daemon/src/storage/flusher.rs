@@ -210,7 +210,7 @@ impl Worker {
         self.flags.is_broken.store(true, Ordering::Release);
         match cause {
             Cause::Damage => {
-                self.report(Done::StateBroken { database: self.state.database(), what: error.to_owned() })
+                self.report(Done::StateBroken { database: self.state.database(), what: error.to_owned() });
             }
             Cause::NoSpace | Cause::Disk => die(error),
         }

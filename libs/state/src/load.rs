@@ -51,7 +51,7 @@ impl Loader {
                 self.out.edit.put(META, &key, &value);
             }
             Table::Past { key, replaced, record } => {
-                self.value_bytes += self.out.put_past(&key, replaced, &record)? as u64
+                self.value_bytes += self.out.put_past(&key, replaced, &record)? as u64;
             }
             Table::Change(id, change) => {
                 self.ledger.add(id.version, change.size());

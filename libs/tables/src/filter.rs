@@ -36,7 +36,6 @@ impl Fingerprint {
         })
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "the result is below `count`")]
     const fn select(self, shift: u32, count: usize) -> usize {
         (((self.0 >> shift & 0xffff_ffff) * count as u128) >> 32) as usize
     }

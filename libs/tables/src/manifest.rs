@@ -1,6 +1,6 @@
 //! The manifest: the layout of the last checkpoint.
 //!
-//! The file `MANIFEST` is one [frame](crate::frame) with a [`Manifest`] in postcard. It is replaced as a whole, so it
+//! The file `MANIFEST` is one [frame] with a [`Manifest`] in postcard. It is replaced as a whole, so it
 //! has no torn end that would have to be told from damage.
 
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Reads one table.
 //!
 //! A table is a sequence of [frames](crate::frame): its [blocks](crate::block), the pages of its
-//! [filter](crate::filter), and its [index](crate::index). Their places are in its [`Descriptor`] in the manifest, so
+//! [filter], and its [index](crate::index). Their places are in its [`Descriptor`] in the manifest, so
 //! opening a database reads no table.
 
 use std::ops::Range;

@@ -266,7 +266,8 @@ fn forge(data_dir: &Path, from: &[u8], to: &[u8]) -> Result<()> {
 fn frame_around(table: &[u8], number: u64, wanted: usize) -> Option<(u32, Range<usize>)> {
     let mut start = 0;
     loop {
-        let seed = crc32c_append(u32::try_from(start).ok()?, &number.to_le_bytes());
+        let seed =
+            crc32c_append(crc32c::crc32c(&number.to_le_bytes()), &u32::try_from(start).ok()?.to_le_bytes());
         let is_end =
             |&end: &usize| table[end..].starts_with(&crc32c_append(seed, &table[start..end]).to_le_bytes());
         let end = (start..table.len()).find(is_end)?;
