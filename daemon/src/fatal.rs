@@ -8,6 +8,9 @@ pub(crate) fn die(reason: &str) -> ! {
     end(reason, 1)
 }
 
+/// What to do about a data directory that was deleted under its node.
+pub(crate) const DIRECTORY_GONE_ADVICE: &str = "start the node again, and the others restore it";
+
 /// Like [`die`], with a specific exit code.
 pub(crate) fn end(reason: &str, code: u8) -> ! {
     tracing::error!("{reason}; this node stops");

@@ -13,7 +13,7 @@ use quorumkv_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::fatal::die;
+use crate::fatal::{DIRECTORY_GONE_ADVICE, die};
 use crate::shared::{Done, Node, ScrubReport, Timed};
 use crate::storage::{Applier, Job, LogWriter, SnapshotServer};
 
@@ -164,10 +164,7 @@ impl Maintenance {
             }
             // Open files keep working, but their data would be gone after a restart.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !node.stopping.is_cancelled() => {
-                die(&format!(
-                    "the data directory {} is gone; start the node again, and the others restore it",
-                    directory.display()
-                ))
+                die(&format!("the data directory {} is gone; {DIRECTORY_GONE_ADVICE}", directory.display()))
             }
             Err(error) => tracing::warn!("cannot read the free space of the disk: {error}"),
         });

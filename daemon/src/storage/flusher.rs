@@ -16,7 +16,7 @@ use quorumkv_server::threads::spawn_essential;
 use quorumkv_state::{ApplyError, Cause, PersistError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::fatal::die;
+use crate::fatal::{DIRECTORY_GONE_ADVICE, die};
 use crate::shared::Done;
 
 /// If nothing was applied for this long, the entries in memory are moved to the database. So the directory of
@@ -208,6 +208,9 @@ impl Worker {
     /// it.
     fn failed(&self, error: &str, cause: Cause) {
         self.flags.is_broken.store(true, Ordering::Release);
+        if self.state.disk_bytes().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            die(&format!("the data directory is gone ({error}); {DIRECTORY_GONE_ADVICE}"));
+        }
         match cause {
             Cause::Damage => {
                 self.report(Done::StateBroken { database: self.state.database(), what: error.to_owned() });
