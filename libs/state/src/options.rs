@@ -14,7 +14,7 @@ const LARGE_VALUE_BYTES: usize = 48;
 /// Settings of the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// The size of the read cache in bytes: half for rows, and half for blocks of tables.
+    /// The size of the read cache in bytes: three quarters for rows, and one quarter for blocks of tables.
     pub cache_bytes: u64,
     /// The number of request results to remember. Replicas must agree on it, so only tests change it.
     pub(crate) max_results: usize,
@@ -48,7 +48,7 @@ impl Options {
     }
 
     pub(crate) const fn block_cache_bytes(&self) -> u64 {
-        self.cache_bytes / 2
+        self.cache_bytes / 4
     }
 
     pub(crate) fn of_tables(&self) -> quorumkv_tables::Options {

@@ -22,17 +22,12 @@ use quorumkv_tables::{Access, Direction, Keyspace, Scan, successor};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{ChunkError, ReadError};
-use crate::format::{
-    self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, META, Malformed, MetaRow, PAST, StoredValue,
-};
+use crate::format::{self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, META, Malformed, MetaRow, PAST};
 use crate::store::is_key;
 use crate::{Record, State, View};
 
 /// Bytes before the key of a row.
 const ROW_HEADER: usize = 1 + 2 + 4;
-
-/// A larger value shares its block with few others, so a walk gains little by caching that.
-const MAX_CACHED_VALUE_BYTES: u32 = 1 << 10;
 
 /// A snapshot of the state. Other nodes can copy it chunk by chunk while the state changes.
 #[derive(Debug)]
@@ -178,13 +173,7 @@ impl<F: FnMut(&[u8])> Walk<F> {
             if let Some(DataRow { id, meta, value }) = row {
                 let (header, length) = format::record_header(id, meta);
                 (self.add)(&header[..length]);
-                (self.add)(&match value {
-                    StoredValue::Inline(value) => value,
-                    StoredValue::Logged { address, .. } => {
-                        let fills_cache = address.length < MAX_CACHED_VALUE_BYTES;
-                        view.snapshot().value(address, Access { fills_cache, waits: true })?
-                    }
-                });
+                (self.add)(&view.value_once(value)?);
             } else {
                 (self.add)(stored);
             }

@@ -146,9 +146,9 @@ fn malformed_rows_are_refused() {
 fn the_note_is_stable() {
     let (id, mut ledger) = (EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(9)), Ledger::default());
     for version in [4, 5, 7] {
-        ledger.add(Version::new(version), 600);
+        ledger.add(Version::new(version), 400);
     }
-    let bytes = [1, 2, 9, 4, 5, 1200, 7, 7, 600].map(u64::to_be_bytes).concat();
+    let bytes = [1, 2, 9, 4, 5, 800, 7, 7, 400].map(u64::to_be_bytes).concat();
     assert_eq!(note(id, &ledger), bytes);
     assert_eq!(split_note(&bytes), Ok((id, &bytes[ID_LENGTH..])));
     assert_eq!(Ledger::decode(&bytes[ID_LENGTH..]), Ok(ledger));

@@ -39,6 +39,9 @@ use crate::recent::BatchHandle;
 use crate::store::{Store, is_key};
 use overlay::{Layer, overlay};
 
+/// A value below this size shares its block with several others.
+const SMALL_VALUE_BYTES: u32 = 1 << 10;
+
 /// Keys with their rows; `None` for a key that is deleted.
 type Keys<'a> = Layer<'a, Bytes, Option<DataRow>>;
 
@@ -254,9 +257,20 @@ impl View {
     fn value(&self, value: StoredValue, values: Values) -> Result<Bytes, ReadError> {
         match (value, values) {
             (_, Values::Omit) => Ok(Bytes::new()),
-            (StoredValue::Inline(value), Values::Read) => Ok(value),
-            (StoredValue::Logged { address, .. }, Values::Read) => {
+            (StoredValue::Logged { address, .. }, Values::Read) if self.store().fits_cache() => {
                 Ok(self.snapshot().value(address, Access::CACHED)?)
+            }
+            (value, Values::Read) => self.value_once(value),
+        }
+    }
+
+    /// A value that is unlikely to be read again from the cache. Its block is cached only for its neighbours.
+    pub(crate) fn value_once(&self, value: StoredValue) -> Result<Bytes, ReadError> {
+        match value {
+            StoredValue::Inline(value) => Ok(value),
+            StoredValue::Logged { address, .. } => {
+                let fills_cache = address.length < SMALL_VALUE_BYTES;
+                Ok(self.snapshot().value(address, Access { fills_cache, waits: true })?)
             }
         }
     }
