@@ -3,6 +3,7 @@
 //! The file `MANIFEST` is one [frame] with a [`Manifest`] in postcard. It is replaced as a whole, so it
 //! has no torn end that would have to be told from damage.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use quorumkv_mutants::mutant;
@@ -43,10 +44,13 @@ impl Manifest {
     pub(crate) fn decode(payload: &[u8], keyspaces: usize) -> Option<Self> {
         let (manifest, rest) = postcard::take_from_bytes::<Self>(payload).ok()?;
         let Self { format, next_table, layout } = &manifest;
+        // Tables with one number would get each other's frames from the cache.
+        let mut numbers = BTreeSet::new();
         let is_valid = rest.is_empty()
             && *format == FORMAT
             && layout.trees.len() == keyspaces + 1
             && layout.tables().all(|table| table.is_valid() && table.number < *next_table)
+            && layout.tables().all(|table| numbers.insert(table.number))
             && layout.trees.iter().all(|tree| are_valid(&tree.runs))
             && layout.segments.is_sorted_by(|one, next| one.table.last < next.table.first);
         is_valid.then_some(manifest)

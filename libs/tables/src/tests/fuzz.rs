@@ -119,6 +119,14 @@ fn manifest() {
 }
 
 #[test]
+fn a_manifest_with_one_number_for_two_tables_is_malformed() {
+    let decode = |content| Manifest::decode(&frame::open(content, frame::seed(0, 0))?, SCHEMAS.len());
+    let mut manifest = decode(Fixture::sample().files.get("MANIFEST")).expect("it is intact");
+    manifest.layout.segments[0].table.number = manifest.layout.trees[PLAIN.0].runs[0].tables[0].number;
+    assert!(decode(manifest.encode()).is_none());
+}
+
+#[test]
 fn garbage_list() {
     let samples =
         vec![vec![0; 17], [&[1; 16][..], &[3, 1, 0x80, 1, 5]].concat(), [&[0xff; 16][..], &[1, 0]].concat()];
