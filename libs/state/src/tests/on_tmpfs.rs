@@ -1,9 +1,9 @@
-//! Large values are reclaimed on a file system without a free byte.
+//! Flushes and reclamation on a file system without a free byte or inode.
 
 use quorumkv_disks::volume::Volume;
 
 use super::*;
-use crate::reserve::RELEASE_BYTES;
+use crate::reserve::{RELEASE_BYTES, RESERVED_INODES};
 
 const VALUES: u64 = 64;
 const VALUES_PER_FILE: u64 = 8;
@@ -102,4 +102,43 @@ fn a_file_with_one_live_value_is_emptied_in_less_space_than_a_whole_step() {
     volume.take_all_bytes().expect("fill");
     fs::remove_file(spare).expect("remove");
     assert_eq!(reclaim(&state), VALUES / VALUES_PER_FILE, "{}", volume.usage());
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn a_flush_of_many_tables_gets_further_inodes_from_the_reserve() {
+    let volume = Volume::tmpfs("size=200m,nr_inodes=100").expect("a volume: that needs root");
+    let options = Options { reserve_bytes: RELEASE_BYTES, file_bytes: 64 << 10, ..Options::default() };
+    let state = State::open(&volume.path().join("state"), options).expect("open");
+    state.maintain_disk_space();
+    assert!((0..100).any(|number| fs::File::create(volume.path().join(number.to_string())).is_err()));
+    // Each value fills a segment.
+    let puts = (0..12).map(|number| put(format!("key-{number:02}"), noise(64 << 10)));
+    state.gather(&[write_entry(1, puts.collect(), Outcome::Applied)]);
+    assert!((0..RESERVED_INODES).any(|_| state.persist().is_ok()), "{}", volume.usage());
+    assert!(table_files(&state).len() >= 12);
+}
+
+#[test]
+#[ignore = "needs root: scripts/test mounts"]
+fn rows_with_inline_values_are_merged_in_less_space_than_they_take() {
+    const KEYS: u64 = 50_000;
+    let volume = Volume::tmpfs("size=200m").expect("a volume: that needs root");
+    let options = Options { reserve_bytes: RELEASE_BYTES, ..Options::default() };
+    let state = State::open(&volume.path().join("state"), options).expect("open");
+    state.maintain_disk_space();
+    // Long keys, so that few rows exceed the reserve.
+    let keys = Vec::from_iter((0..KEYS).map(|_| noise(1000)));
+    let puts = keys.iter().map(|key| put(key.clone(), "inline"));
+    let effects = Vec::from_iter(puts.chain(keys.iter().step_by(2).cloned().map(delete)));
+    for (version, effects) in (1..).zip(effects.chunks(12_500)) {
+        state.gather(&[write_entry(version, effects.to_vec(), Outcome::Applied)]);
+        state.persist().expect("persist");
+    }
+    assert!(state.disk_bytes().expect("the size") > KEYS * 1000);
+    volume.take_all_bytes().expect("fill");
+    reclaim(&state);
+    let bytes = state.disk_bytes().expect("the size");
+    assert!((RELEASE_BYTES..KEYS / 2 * 1400).contains(&bytes), "{bytes} bytes are left: {}", volume.usage());
+    assert!(state.get(&keys[0]).expect("get").is_none() && state.get(&keys[1]).expect("get").is_some());
 }
