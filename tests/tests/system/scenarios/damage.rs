@@ -35,7 +35,7 @@ async fn a_follower_with_corrupt_tables_is_repaired() -> Result<()> {
     corrupt_rows(&cluster, follower).await?;
     let found = repaired(&cluster, follower, DamagedPart::State).await?;
     // The scrubber finds it, or a task that reads the table: a comparison or a merge.
-    let known = ["does not match its checksum", "cannot read the state", "cannot store applied entries"];
+    let known = ["does not match its checksum", "cannot read the state"];
     ensure!(known.iter().any(|known| found.what.contains(known)), "it says {:?}", found.what);
     load.progress(100).await?;
     let output = cluster.kvctl(&["status", "-o", "table"]).await?;
