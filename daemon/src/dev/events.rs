@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::watch::{Observation, ProbeResult};
+use crate::shared::STOPPING;
 
 /// Why a node's process exited.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,6 +80,9 @@ struct NodeView {
     /// When the node's last known process exited. Responses to earlier requests are stale.
     ended: Option<Instant>,
     state: State,
+    /// Whether the node was reported as the leader, and has not been seen to continue in another role. Its successor
+    /// may be seen before its exit: a stopping leader hands over first, and a failover is faster than a poll.
+    has_led: bool,
     role: NodeRole,
     epoch: Epoch,
     remarks: String,
@@ -114,6 +118,7 @@ impl EventReporter {
             ours: true,
             ended: None,
             state: State::Starting,
+            has_led: false,
             role: NodeRole::Forming,
             epoch: Epoch::ZERO,
             remarks: String::new(),
@@ -195,8 +200,9 @@ impl EventReporter {
         cause: &ExitCause,
         restart_plan: &RestartPlan,
     ) -> Vec<String> {
-        let led = matches!(self.leader, Some((leader, _)) if leader == node);
+        let is_replaced = self.leader.is_some_and(|(leader, _)| leader != node);
         let view = &mut self.nodes[node];
+        let led = std::mem::take(&mut view.has_led) && !(is_replaced && view.state == State::Silent);
         let state = if *cause == ExitCause::Removed { State::Removed } else { State::Ended };
         (view.state, view.ours, view.ended) = (state, false, Some(now));
         let role = if led { ", the leader," } else { "" };
@@ -221,6 +227,7 @@ impl EventReporter {
         let view = &mut self.nodes[node];
         let line = view.is_gone().map(|what| format!("{} {what}", view.name(node)));
         (view.state, view.ours, view.ended) = (State::Starting, true, Some(now));
+        view.has_led = false;
         view.remarks.clear();
         line
     }
@@ -242,6 +249,7 @@ impl EventReporter {
             return None;
         }
         self.leader = Some((node, latest));
+        self.nodes[node].has_led = true;
         Some(format!("{} leads (epoch {})", self.nodes[node].endpoint, latest.counter()))
     }
 }
@@ -251,6 +259,7 @@ impl NodeView {
     fn answers(&mut self, status: &NodeStatus, is_ready: bool) -> Option<&'static str> {
         (self.role, self.epoch) = (status.role, status.epoch);
         self.remarks.clone_from(&status.remarks);
+        self.has_led &= status.role == NodeRole::Leader || status.remarks.starts_with(STOPPING);
         let state = self.state;
         if !status.ready && state != State::Silent {
             return None;

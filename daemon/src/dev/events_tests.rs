@@ -6,7 +6,7 @@ use quorumkv_protocol::{Epoch, NodeId, Version};
 use tokio::time::Instant;
 
 use super::super::watch::{Observation, ProbeResult};
-use super::{EventReporter, ExitCause, Reminder, RestartPlan};
+use super::{EventReporter, ExitCause, Reminder, RestartPlan, STOPPING};
 
 /// When processes end in these tests. Unless a test says otherwise, observations come later.
 static END: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -102,6 +102,25 @@ fn a_killed_leader_its_successor_and_its_return_are_reported() {
     assert_eq!(reporter.started(0, *END), None);
     assert_eq!(reporter.seen(&gone(0)), Vec::<String>::new());
     assert_eq!(reporter.seen(&status(0, NodeRole::Follower, 2, 1)), ["node 0 (127.0.0.1:5000) serves again"]);
+}
+
+#[test]
+fn a_leader_is_named_at_its_exit_unless_it_has_outlived_its_role() {
+    let mut stopping = status(0, NodeRole::Follower, 2, 1);
+    let ProbeResult::Status(reported) = &mut stopping.seen else { unreachable!() };
+    (reported.ready, reported.remarks) = (false, STOPPING.to_owned());
+    for (last_seen, role) in [
+        (gone(0), ", the leader,"),
+        (stopping, ", the leader,"),
+        (status(0, NodeRole::Follower, 2, 1), ""),
+        (seen(0, ProbeResult::Silent), ""),
+    ] {
+        let mut reporter = started();
+        assert_eq!(reporter.seen(&status(1, NodeRole::Leader, 2, 1)), ["127.0.0.1:5001 leads (epoch 2)"]);
+        reporter.seen(&last_seen);
+        let lines = reporter.ended(0, *END, &ExitCause::KilledByKvctl, &by_hand());
+        assert_eq!(lines[0], format!("node 0 (127.0.0.1:5000){role} was killed by kvctl"), "{last_seen:?}");
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) use operation::{Arrival, LeaderOperation};
 pub(crate) use prefetch::{Lane, Prefetched, SLOW_DISK};
 pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};
-pub(crate) use status::{NO_MEMBER_LEFT, quorum_lost};
+pub(crate) use status::{NO_MEMBER_LEFT, STOPPING, quorum_lost};
 pub(crate) use timeline::{Milestone, MilestoneKind};
 
 use std::collections::BTreeMap;

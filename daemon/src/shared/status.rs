@@ -16,6 +16,9 @@ const LEADER_SILENCE: Duration = Duration::from_secs(2);
 /// How long a difference between states is reported. They are compared again in the meantime.
 const DIFFERENCE_REPORTED_FOR: Duration = Duration::from_secs(300);
 
+/// How the remarks of a stopping node begin.
+pub(crate) const STOPPING: &str = "this node is stopping";
+
 /// The message of a node that was started where all members of a cluster have lost their directories.
 pub(crate) const NO_MEMBER_LEFT: &str = "none of this cluster's members is left: nodes without its data run at all of their addresses. If a data \
      directory of a member is left, stop the node at its address and start it with that directory, or make a new cluster of what is left with \
@@ -59,7 +62,7 @@ impl Node {
             Membership::Voter | Membership::Learner | Membership::Leaving => {}
         }
         if self.stopping.is_cancelled() {
-            return "this node is stopping".to_owned();
+            return STOPPING.to_owned();
         }
         if self.is_drained() {
             return "this node is drained: it serves no clients and declines leadership (kvctl drain --undo ends that)".to_owned();
