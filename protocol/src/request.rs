@@ -1,5 +1,5 @@
-//! Classifies client requests by the node that serves them, so that a server can route a new request without
-//! knowing it.
+//! Classifies client requests by the node that serves them. kvd itself uses [`Needs`]; [`Routed`] serves the programs
+//! that were written against a release.
 //!
 //! [`Request`] is closed: a new request is an [extension](crate::extension).
 

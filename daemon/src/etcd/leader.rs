@@ -17,9 +17,9 @@ use quorumkv_protocol::{Certainty, ClientId, ErrorCode, Rejection};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::serve::{Forward, Forwarder};
+use crate::serve::Forwarder;
 use crate::shared::replies::{SHUTTING_DOWN, failure_of};
-use crate::shared::{Arrival, Event, LeaderOperation, Leadership, Node, ReplyTo};
+use crate::shared::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo};
 
 /// The first pause before a retry. It is short, because a request that finds no leader waits in the forwarder.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
@@ -120,8 +120,8 @@ impl LeaderClient {
         loop {
             let (request, floor) = (ticket.id(), self.sequences.floor());
             let request = CommandRequest { request, floor, since, command: command.clone() };
-            let request = LeaderOperation::Command(request).for_user(user.cloned());
-            let (status, is_retriable) = match self.send(request, deadline).await {
+            let operation = LeaderOperation::Command(request);
+            let (status, is_retriable) = match self.send(operation, user.cloned(), deadline).await {
                 Ok(ExtensionResponse::Executed(result)) => return Ok(Ok(result)),
                 Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
                     if certainty == Certainty::Unknown =>
@@ -162,7 +162,7 @@ impl LeaderClient {
         query.validate()?;
         let mut backoff = Backoff::until(deadline);
         loop {
-            match self.send(LeaderOperation::Lease(query.clone()).for_user(user.clone()), deadline).await {
+            match self.send(LeaderOperation::Lease(query.clone()), user.clone(), deadline).await {
                 Ok(ExtensionResponse::Lease(answer)) => return Ok(answer),
                 Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
                 Ok(_) => return Err(Status::UNHEALTHY),
@@ -173,16 +173,21 @@ impl LeaderClient {
     }
 
     /// One attempt. The replica and the forwarder answer by the deadline, so this needs no timer.
-    async fn send(&self, request: LeaderOperation, deadline: Instant) -> Result<ExtensionResponse, Failure> {
+    async fn send(
+        &self,
+        operation: LeaderOperation,
+        user: Option<Identity>,
+        deadline: Instant,
+    ) -> Result<ExtensionResponse, Failure> {
         let (reply, response) = oneshot::channel();
-        let reply = ReplyTo::Task(reply);
+        let call =
+            LeaderCall { operation, user, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
         if self.node.leadership() == Leadership::Leading {
-            let event = Event::LeaderRequest { request, deadline, reply, arrival: Arrival::Direct };
-            if self.node.events.send(event).await.is_err() {
+            if self.node.events.send(Event::Call(call)).await.is_err() {
                 return Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN));
             }
         } else {
-            self.forwarder.forward(Forward::new(request, deadline, reply, &self.node.forwarded));
+            self.forwarder.forward(call);
         }
         match response.await {
             Ok(AnyResponse::Extension(response)) => Ok(response),

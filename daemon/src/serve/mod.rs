@@ -4,11 +4,12 @@ mod clients;
 mod forwarder;
 mod keepalive;
 mod login;
+mod operation;
 mod origin;
 mod queries;
 mod server;
 
 pub(crate) use clients::{CUT_OFF, Clients, LocalClient};
-pub(crate) use forwarder::{Forward, Forwarder, mark_uncertain, run as run_forwarder};
+pub(crate) use forwarder::{Forwarder, mark_uncertain, run as run_forwarder};
 pub(crate) use queries::{Replay, blocking_slot};
 pub(crate) use server::listen;

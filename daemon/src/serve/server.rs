@@ -14,6 +14,7 @@ use quorumkv_server::listener::Listener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use super::clients::Remote;
 use super::origin::Origin;
 use super::{Clients, login};
 use crate::files;
@@ -84,10 +85,11 @@ impl PeerHandler for Port {
             Some(_) | None => Poll::Pending,
         });
         let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded, version)).await?;
+        let remote = Remote { origin, principal, forwarded, version };
         tokio::select! {
             biased;
             () = is_foreign => Err(ConnectionError::Refused("the client expects another cluster".to_owned())),
-            ended = self.clients.serve(reader, writer, (origin, principal), (forwarded, version), &self.stop) => ended,
+            ended = self.clients.serve(reader, writer, remote, &self.stop) => ended,
         }
     }
 }

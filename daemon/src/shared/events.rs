@@ -16,7 +16,7 @@ use quorumkv_state::{Scrub, Scrubbed, Shortage, View};
 use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
 
-use super::{Arrival, LeaderOperation, Prefetched, Scan};
+use super::{LeaderCall, Prefetched, Scan};
 use crate::shared::ReplyTo;
 
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.
@@ -25,7 +25,7 @@ pub(crate) enum Event {
     /// A message or a link event from another node.
     Peer(PeerEvent),
     /// A client's request that only the leader can answer.
-    LeaderRequest { request: LeaderOperation, deadline: Instant, reply: ReplyTo, arrival: Arrival },
+    Call(LeaderCall),
     /// This node is not a member. These are the members, according to the leader. The one that will restore
     /// this node must be reachable.
     KnownMembers(Vec<Member>),

@@ -2,6 +2,7 @@
 
 mod access;
 mod age;
+mod call;
 mod configurations;
 mod damage;
 mod disk;
@@ -9,7 +10,6 @@ mod events;
 mod freshness;
 mod leadership;
 mod load;
-mod operation;
 mod prefetch;
 mod releases;
 pub(crate) mod replies;
@@ -20,11 +20,11 @@ mod timeline;
 
 pub(crate) use access::{Principal, Session, not_permitted, users_unknown};
 pub(crate) use age::{Age, Clocks};
+pub(crate) use call::{Arrival, LeaderCall, LeaderOperation};
 pub(crate) use configurations::Configurations;
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
 pub(crate) use leadership::Leadership;
 pub(crate) use load::Load;
-pub(crate) use operation::{Arrival, LeaderOperation};
 pub(crate) use prefetch::{Lane, Prefetched, SLOW_DISK};
 pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};

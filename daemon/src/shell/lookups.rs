@@ -3,16 +3,14 @@
 use bytes::Bytes;
 use quorumkv_node::PeerEvent;
 use quorumkv_protocol::LeaseId;
-use quorumkv_protocol::access::UserRequest;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::range::Span;
-use quorumkv_protocol::request::LeaderRequest;
 use quorumkv_protocol::transaction::{Step, Test};
 use quorumkv_state::{Need, State};
 
-use crate::shared::{Event, LeaderOperation};
+use crate::shared::{Event, LeaderCall, LeaderOperation};
 
 /// One read of the state.
 #[derive(Clone, Copy, Debug)]
@@ -43,19 +41,8 @@ pub(super) fn visit<'a>(event: &'a Event, state: &State, visit: Visitor<'a, '_>)
                 visit(Lookup::Key(&probe.key, probe.held.map_or(Need::Value, Need::ValueUnless)));
             }
         }
-        Event::LeaderRequest { request, .. } => {
-            let has_history = state.settings().history.is_some();
-            match request {
-                LeaderOperation::Base(LeaderRequest::Write(request))
-                | LeaderOperation::As { request: UserRequest::Write(request), .. } => {
-                    visit_write(&request.write, has_history, visit);
-                }
-                LeaderOperation::Command(request)
-                | LeaderOperation::As { request: UserRequest::Command(request), .. } => {
-                    visit_command(&request.command, has_history, visit);
-                }
-                LeaderOperation::Base(_) | LeaderOperation::Lease(_) | LeaderOperation::As { .. } => {}
-            }
+        Event::Call(LeaderCall { operation: LeaderOperation::Command(request), .. }) => {
+            visit_command(&request.command, state.settings().history.is_some(), visit);
         }
         _ => {}
     }

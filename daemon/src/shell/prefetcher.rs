@@ -176,7 +176,7 @@ fn load_event(event: &Event, state: &State, pin: &mut Pin) {
         Lookup::Key(key, need) => state.prefetch(key, need, pin),
         Lookup::Scan(scan) => scans.push(scan),
     });
-    let is_expired = matches!(event, Event::LeaderRequest { deadline, .. } if *deadline <= Instant::now());
+    let is_expired = matches!(event, Event::Call(call) if call.deadline <= Instant::now());
     if !scans.is_empty() && !is_expired && !state.fits_cache() {
         read_ahead(&state.reader(), &scans);
     }

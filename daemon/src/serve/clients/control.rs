@@ -6,11 +6,11 @@ use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{SecurityMode, SecurityStatus};
 use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::ExtensionResponse;
-use quorumkv_protocol::request::NodeRequest;
 use quorumkv_secure::Mode;
 use quorumkv_server::logging;
 
 use super::ClientConnection;
+use crate::serve::operation::NodeOperation;
 use crate::shared::replies::Audit;
 use crate::shared::{Event, ReplyTo};
 
@@ -18,18 +18,15 @@ const REMOTE_STOP_REFUSED: &str = "this node is stopped and drained only from it
 
 impl ClientConnection {
     /// Answers a request about this node.
-    pub(super) async fn handle_node_request(
-        &self,
-        request: NodeRequest,
-        reply: ReplyTo,
-        events: &mut Vec<Event>,
-    ) {
-        match request {
-            NodeRequest::Status => reply.send(Response::Status(Box::new(self.clients.node.status()))),
-            NodeRequest::Stop { at_once } => {
+    pub(super) async fn control(&self, operation: NodeOperation, reply: ReplyTo, events: &mut Vec<Event>) {
+        match operation {
+            NodeOperation::Status => reply.send(Response::Status(Box::new(self.clients.node.status()))),
+            NodeOperation::Security => reply.send(ExtensionResponse::Security(self.security_status())),
+            NodeOperation::Whoami => self.whoami(reply, events).await,
+            NodeOperation::Stop { at_once } => {
                 self.stop(at_once, reply.audited(Audit::Change("stop".to_owned())));
             }
-            NodeRequest::Drain { undo } => {
+            NodeOperation::Drain { undo } => {
                 let action = if undo { "undrain" } else { "drain" };
                 self.drain(undo, reply.audited(Audit::Change(action.to_owned())), events).await;
             }
@@ -37,7 +34,7 @@ impl ClientConnection {
     }
 
     /// Tells a client who it is, with every grant that was acknowledged before.
-    pub(super) async fn whoami(&self, reply: ReplyTo, events: &mut Vec<Event>) {
+    async fn whoami(&self, reply: ReplyTo, events: &mut Vec<Event>) {
         if self.session.has_stored_rights() {
             self.send_events(events).await;
             if let Err(failure) = self.clients.node.refresh_access().await {
@@ -50,7 +47,7 @@ impl ClientConnection {
         }
     }
 
-    pub(super) fn security_status(&self) -> SecurityStatus {
+    fn security_status(&self) -> SecurityStatus {
         let node = &self.clients.node;
         let mode = |mode| match mode {
             Mode::Off => SecurityMode::Off,

@@ -44,7 +44,7 @@ impl LocalClient {
             let reply =
                 ReplyTo::new(responses, 0, Received { at: now, kind: Kind::of(&request) }, slot, None);
             let mut events = Vec::new();
-            client.handle(request, (now, timeout), reply, &mut events).await;
+            client.handle(request, now, timeout, reply, &mut events).await;
             client.send_events(&mut events).await;
             queue.recv().await
         };

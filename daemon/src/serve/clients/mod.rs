@@ -2,7 +2,7 @@
 
 mod control;
 mod dispatch;
-mod extensions;
+mod leader;
 mod local;
 mod permits;
 mod reads;
@@ -47,6 +47,14 @@ pub(crate) struct Clients {
 /// The message of a node that reaches too few others.
 pub(crate) const CUT_OFF: &str = "this node cannot reach a majority of the members, or its disk is stalled or full; the request was not applied: try another node";
 
+/// What a handshake has established about the other end of a connection.
+pub(super) struct Remote {
+    pub(super) origin: Origin,
+    pub(super) principal: Principal,
+    pub(super) forwarded: bool,
+    pub(super) version: u16,
+}
+
 /// One connection of a client.
 struct ClientConnection {
     clients: Clients,
@@ -90,10 +98,10 @@ impl Clients {
         &self,
         mut reader: Reader,
         mut writer: Writer,
-        (origin, principal): (Origin, Principal),
-        (forwarded, version): (bool, u16),
+        remote: Remote,
         stop: &CancellationToken,
     ) -> Result<(), ConnectionError> {
+        let Remote { origin, principal, forwarded, version } = remote;
         reader.set_limit(self.limits(forwarded, version).frame, Some(self.memory.clone()));
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
@@ -196,7 +204,7 @@ impl ClientConnection {
             }
             // The client's timeout has been running since it started sending.
             let timeout = Duration::from_millis(u64::from(envelope.timeout_ms)).saturating_sub(reader.took());
-            self.handle(envelope.body, (received.at, timeout), reply, &mut events).await;
+            self.handle(envelope.body, received.at, timeout, reply, &mut events).await;
         }
     }
 

@@ -80,10 +80,24 @@ impl ClientConnection {
     }
 
     /// Whether the client has to go to the leader itself, which takes changes of users only from proven nodes.
-    pub(super) fn is_unforwardable(&self, request: &LeaderOperation) -> bool {
-        let node = &self.clients.node;
-        matches!(request, LeaderOperation::Command(CommandRequest { command: Command::Access(_), .. }))
-            && node.security.tls() == Mode::Off
+    pub(super) fn is_unforwardable(&self, operation: &LeaderOperation) -> bool {
+        matches!(operation.command(), Some(Command::Access(_)))
+            && self.clients.node.security.tls() == Mode::Off
+    }
+
+    /// The action under which a valid operation is audited, if it changes users or members.
+    pub(super) fn audited_action(&self, operation: &LeaderOperation) -> Option<String> {
+        match operation {
+            // The node that the client has reached audits it.
+            _ if self.forwarded => None,
+            LeaderOperation::Command(CommandRequest { command: Command::Access(change), .. }) => {
+                Some(describe_access_change(change, &self.clients.node))
+            }
+            LeaderOperation::Change { request, dry_run: false } => {
+                Some(describe_member_change(&request.change))
+            }
+            _ => None,
+        }
     }
 
     /// The node that a client has reached has applied its own `--login` and `--admins`, and a proven one is
@@ -113,7 +127,7 @@ const fn is_probe(request: &AnyRequest) -> bool {
 }
 
 /// Describes a change of the members for the audit log.
-pub(super) fn describe_member_change(change: &Change) -> String {
+fn describe_member_change(change: &Change) -> String {
     match change {
         Change::AddLearner(new) => format!("add member {} at {}", new.node, new.address),
         Change::Promote(node) => format!("promote member {node}"),
@@ -123,7 +137,7 @@ pub(super) fn describe_member_change(change: &Change) -> String {
 }
 
 /// Describes a valid change of users and roles for the audit log.
-pub(super) fn describe_access_change(change: &AccessChange, node: &Node) -> String {
+fn describe_access_change(change: &AccessChange, node: &Node) -> String {
     let table = node.state().access();
     change.edits.iter().map(|edit| edit.describe(&table)).collect::<Vec<_>>().join("; ")
 }

@@ -8,7 +8,6 @@ use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{Consistency, Got, Response, Versioned};
 use quorumkv_protocol::extension::ExtensionResponse;
-use quorumkv_protocol::request::DataRequest;
 use quorumkv_state::Need;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
@@ -16,55 +15,37 @@ use tokio::task::yield_now;
 use super::ClientConnection;
 use crate::serve::queries::Read;
 use crate::shared::replies::ReplyTo;
-use crate::shared::{Clocks, Event, Node, Projection, Scan, Session, Source, fail_unreadable};
+use crate::shared::{Clocks, Event, Node, Scan, Session, Source, fail_unreadable};
 
 /// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
 /// connection yields.
 const LONG_READ: Duration = Duration::from_micros(20);
 
 impl ClientConnection {
-    /// Reads the data, or has the owner read it.
-    pub(super) async fn read_data(
+    /// Serves a get from this node's state alone.
+    pub(super) async fn read_local(
         &self,
-        request: DataRequest,
-        (now, timeout): (Instant, Duration),
+        key: Bytes,
+        deadline: Instant,
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
         let node = &self.clients.node;
-        let deadline = now + timeout.min(node.read_timeout);
-        match request {
-            DataRequest::Get { key, consistency: Consistency::Local, .. } => {
-                // Other requests must not wait for this one.
-                self.send_events(events).await;
-                if node.state().is_resident(&key, Need::Value) {
-                    get_local(node, &self.session, &key, reply);
-                    return consume_budget().await;
-                }
-                let (tasks, node, session) = (&node.tasks, Arc::clone(node), self.session.clone());
-                tasks.spawn(async move {
-                    match node.prefetch(key.clone(), Need::Value, deadline).await {
-                        Err(failure) => reply.send(Response::Failed(failure)),
-                        // Damage may have been found in the state meanwhile.
-                        Ok(_) if node.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
-                        Ok(_row) => get_local(&node, &session, &key, reply),
-                    }
-                });
-            }
-            DataRequest::Get { key, consistency: Consistency::Quorum, evidence } => {
-                events.push(Event::Read { key, evidence, deadline, reply });
-            }
-            DataRequest::Scan { prefix, after, limit, consistency } => {
-                let scan =
-                    Scan { source: Source::Present, projection: Projection::Items, prefix, after, limit };
-                self.scan(scan, (consistency, deadline), reply, events);
-            }
-            DataRequest::ScanSnapshot { snapshot, prefix, after, limit } => {
-                let source = snapshot.map_or(Source::NewSnapshot, Source::Snapshot);
-                let scan = Scan { source, projection: Projection::Items, prefix, after, limit };
-                self.scan(scan, (Consistency::Quorum, deadline), reply, events);
-            }
+        // Other requests must not wait for this one.
+        self.send_events(events).await;
+        if node.state().is_resident(&key, Need::Value) {
+            get_local(node, &self.session, &key, reply);
+            return consume_budget().await;
         }
+        let (tasks, node, session) = (&node.tasks, Arc::clone(node), self.session.clone());
+        tasks.spawn(async move {
+            match node.prefetch(key.clone(), Need::Value, deadline).await {
+                Err(failure) => reply.send(Response::Failed(failure)),
+                // Damage may have been found in the state meanwhile.
+                Ok(_) if node.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+                Ok(_row) => get_local(&node, &session, &key, reply),
+            }
+        });
     }
 
     /// Serves a read of protocol version 4. A few keys of a state that is fresh enough are read at once, as for a
@@ -72,7 +53,8 @@ impl ClientConnection {
     pub(super) async fn query(
         &self,
         read: Read,
-        (now, deadline): (Instant, Instant),
+        now: Instant,
+        deadline: Instant,
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
@@ -93,7 +75,8 @@ impl ClientConnection {
     pub(super) fn scan(
         &self,
         scan: Scan,
-        (consistency, deadline): (Consistency, Instant),
+        consistency: Consistency,
+        deadline: Instant,
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {

@@ -4,19 +4,18 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::access::Identity;
 use quorumkv_protocol::client::{Failure, Response, Written};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, ExtensionResponse};
 use quorumkv_protocol::hello::TRANSACTIONS;
-use quorumkv_protocol::request::LeaderRequest;
 use quorumkv_protocol::{ErrorCode, Rejection};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::serve::Replay;
+use crate::serve::operation::{encode, required_protocol};
 use crate::shared::replies::{failure, not_upgraded};
-use crate::shared::{Arrival, Event, LeaderOperation, Node, ReplyTo};
+use crate::shared::{Arrival, Event, LeaderCall, LeaderOperation, Node};
 
 /// Timeouts are sent this long before the client's deadline, so that the client still receives them.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
@@ -36,12 +35,8 @@ const LARGE_ENTRY_TIME: Duration = Duration::from_secs(10);
 /// A request on its way to the leader.
 #[derive(Debug)]
 pub(crate) struct Forward {
-    request: LeaderOperation,
-    /// The user whose rights the leader checks.
-    user: Option<Identity>,
-    pub(super) deadline: Instant,
-    reply: ReplyTo,
-    /// How many times it was sent. Each time, it may have reached a leader. Lease queries do not count, because no
+    call: LeaderCall,
+    /// How many times the call was sent. Each time, it may have reached a leader. Lease queries do not count, because no
     /// client relies on a failed one having had no effect.
     sent: u32,
     /// A stopping node waits until this is dropped.
@@ -50,46 +45,37 @@ pub(crate) struct Forward {
 
 impl Forward {
     /// A request that has not been sent yet. It counts among the `unanswered` ones.
-    pub(crate) fn new(
-        request: LeaderOperation,
-        deadline: Instant,
-        reply: ReplyTo,
-        unanswered: &TaskTracker,
-    ) -> Self {
-        let (request, user) = request.without_user();
-        Self { request, user, deadline, reply, sent: 0, _unanswered: unanswered.token() }
+    pub(super) fn new(call: LeaderCall, unanswered: &TaskTracker) -> Self {
+        Self { call, sent: 0, _unanswered: unanswered.token() }
+    }
+
+    pub(super) const fn deadline(&self) -> Instant {
+        self.call.deadline
     }
 
     /// Whether no client waits for the response any more.
     pub(super) fn is_abandoned(&self) -> bool {
-        self.reply.is_abandoned()
+        self.call.reply.is_abandoned()
     }
 
     /// Whether a leader with this protocol version can decode the request.
     pub(super) fn is_supported_by(&self, protocol: u16) -> bool {
-        let needed = match &self.request {
-            LeaderOperation::Base(LeaderRequest::Write(request)) => request.write.protocol(),
-            LeaderOperation::Base(_) => 0,
-            LeaderOperation::Command(request) => request.command.protocol(),
-            LeaderOperation::Lease(_) | LeaderOperation::As { .. } => TRANSACTIONS,
-        };
-        protocol >= needed && (self.user.is_none() || protocol >= TRANSACTIONS)
+        protocol >= required_protocol(&self.call.operation, self.call.user.as_ref())
     }
 
     /// The message for one more attempt, which begins `now`.
     pub(super) fn attempt(&mut self, correlation: u64, now: Instant) -> AnyRequestEnvelope {
-        self.sent += u32::from(!matches!(self.request, LeaderOperation::Lease(_)));
-        let left = self.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
+        self.sent += u32::from(!matches!(self.call.operation, LeaderOperation::Lease(_)));
+        let left = self.call.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        let body = self.request.clone().for_user(self.user.clone()).into();
+        let body = encode(self.call.operation.clone(), self.call.user.clone());
         AnyRequestEnvelope { correlation, timeout_ms, body }
     }
 
     /// The request for this node's own replica, which has become the leader.
     pub(super) fn into_event(self) -> Event {
         let arrival = if self.sent > 0 { Arrival::Retried } else { Arrival::Direct };
-        let request = self.request.for_user(self.user);
-        Event::LeaderRequest { request, deadline: self.deadline, reply: self.reply, arrival }
+        Event::Call(LeaderCall { arrival, ..self.call })
     }
 
     /// Passes on the response of the leader at this address.
@@ -105,16 +91,16 @@ impl Forward {
         {
             *hint = Some(leader.to_owned());
         }
-        match (response, self.request) {
+        match (response, self.call.operation) {
             (
                 AnyResponse::Extension(ExtensionResponse::Executed(result)),
                 LeaderOperation::Command(CommandRequest {
                     command: Command::Transaction(transaction), ..
                 }),
             ) if result.reads_lost => {
-                Replay { transaction, deadline: self.deadline }.start(node, result, self.reply);
+                Replay { transaction, deadline: self.call.deadline }.start(node, result, self.call.reply);
             }
-            (response, _) => self.reply.send(response),
+            (response, _) => self.call.reply.send(response),
         }
     }
 
@@ -124,25 +110,24 @@ impl Forward {
         if self.sent > 0 {
             mark_uncertain(&mut response);
         }
-        self.reply.send(response);
+        self.call.reply.send(response);
     }
 
     /// Refuses the request, because too many are queued.
     pub(super) fn refuse(self) {
         let message = "too many requests wait for a leader at this node; nothing was done";
-        self.reply.fail(ErrorCode::Overloaded, message);
+        self.call.reply.fail(ErrorCode::Overloaded, message);
     }
 
     /// Whether to redirect the client, because this node has been without a leader for the duration `lost`.
     pub(super) fn should_redirect(&self, now: Instant, lost: Duration) -> bool {
-        let left = self.deadline.saturating_duration_since(now);
+        let left = self.call.deadline.saturating_duration_since(now);
         left > MIN_REDIRECT_TIME && lost >= LEADER_TIMEOUT.min(left / 3)
     }
 
     /// Redirects the client to another node.
     pub(super) fn redirect(self, leader: Option<String>) {
-        let may_be_done =
-            self.sent > 0 && !matches!(self.request, LeaderOperation::Base(LeaderRequest::Members));
+        let may_be_done = self.sent > 0 && !matches!(self.call.operation, LeaderOperation::Members);
         let (code, message) = if may_be_done {
             (
                 ErrorCode::OutcomeUnknown,
@@ -155,14 +140,14 @@ impl Forward {
             )
         };
         let failure = Failure { code, message: message.to_owned(), leader, evidence: None };
-        self.reply.send(Response::Failed(failure));
+        self.call.reply.send(Response::Failed(failure));
     }
 
     /// Extra time for transmission on a slow link: one microsecond per byte.
     pub(super) fn allowance(&self) -> Duration {
         // The leader may be too busy with a large entry to answer a probe, and would get it again and again.
         let work = if self.is_supported_by(TRANSACTIONS) { Duration::ZERO } else { LARGE_ENTRY_TIME };
-        work + Duration::from_micros(self.request.bytes() as u64)
+        work + Duration::from_micros(self.call.operation.bytes() as u64)
     }
 
     /// Responds with a timeout.
@@ -170,9 +155,9 @@ impl Forward {
         if self.sent > 0 {
             let message =
                 "the leader did not answer in time: the request may have been applied, or may still be";
-            self.reply.fail(ErrorCode::OutcomeUnknown, message);
+            self.call.reply.fail(ErrorCode::OutcomeUnknown, message);
         } else {
-            self.reply.fail(ErrorCode::NoQuorum, "no leader was found in time; nothing was done");
+            self.call.reply.fail(ErrorCode::NoQuorum, "no leader was found in time; nothing was done");
         }
     }
 }

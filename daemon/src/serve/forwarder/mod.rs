@@ -23,11 +23,12 @@ use quorumkv_protocol::hello::{Hello, Limits, Role};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::task::TaskTracker;
 
-pub(crate) use forward::{Forward, MIN_REDIRECT_TIME, mark_uncertain};
+pub(crate) use forward::{MIN_REDIRECT_TIME, mark_uncertain};
 
-use crate::shared::{Leadership, Node};
-use forward::LEADER_TIMEOUT;
+use crate::shared::{LeaderCall, Leadership, Node};
+use forward::{Forward, LEADER_TIMEOUT};
 
 /// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
 const QUEUED_REQUESTS: usize = 16_384;
@@ -49,18 +50,19 @@ const PROBE_CORRELATION: u64 = 0;
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarder {
     queue: Sender<Forward>,
+    unanswered: TaskTracker,
 }
 
 impl Forwarder {
-    /// A forwarder, and the queue that [`run`] serves.
-    pub(crate) fn new() -> (Self, Receiver<Forward>) {
+    /// A forwarder, and the queue that [`run`] serves. Each call counts among the `unanswered` while it waits.
+    pub(crate) fn new(unanswered: TaskTracker) -> (Self, Receiver<Forward>) {
         let (queue, forwards) = channel(QUEUED_REQUESTS);
-        (Self { queue }, forwards)
+        (Self { queue, unanswered }, forwards)
     }
 
     /// Forwards a request.
-    pub(crate) fn forward(&self, forward: Forward) {
-        if let Err(refused) = self.queue.try_send(forward) {
+    pub(crate) fn forward(&self, call: LeaderCall) {
+        if let Err(refused) = self.queue.try_send(Forward::new(call, &self.unanswered)) {
             refused.into_inner().refuse();
         }
     }
@@ -316,10 +318,10 @@ impl Pending {
         let lost =
             if self.node.is_cut_off() { Some(LEADER_TIMEOUT) } else { self.lost.map(|since| now - since) };
         let is_over = |forward: &Forward| {
-            forward.deadline <= now || lost.is_some_and(|lost| forward.should_redirect(now, lost))
+            forward.deadline() <= now || lost.is_some_and(|lost| forward.should_redirect(now, lost))
         };
         for (_, forward) in self.forwards.extract_if(.., |_, forward| is_over(forward)) {
-            if forward.deadline <= now {
+            if forward.deadline() <= now {
                 forward.time_out();
             } else {
                 forward.redirect(self.leadership.borrow().address().map(ToOwned::to_owned));

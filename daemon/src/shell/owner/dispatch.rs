@@ -1,10 +1,8 @@
 //! Translates events and completed tasks into inputs of the replica.
 
-use std::time::Instant;
-
 use quorumkv_node::PeerEvent;
 use quorumkv_protocol::client::{Failure, NodeRole, Response};
-use quorumkv_protocol::request::LeaderRequest;
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, NodeId, Version};
 use quorumkv_replica::{Input, Proposal, Token};
 use slotmap::{DefaultKey, Key};
@@ -12,7 +10,7 @@ use slotmap::{DefaultKey, Key};
 use super::Owner;
 use crate::coordination;
 use crate::serve::Replay;
-use crate::shared::{Arrival, Done, Event, LeaderOperation, ReplyTo};
+use crate::shared::{Done, Event, LeaderCall, LeaderOperation};
 use crate::shell::members;
 use crate::shell::pending::Waiting;
 
@@ -56,9 +54,7 @@ impl Owner {
             }
             Event::Peer(PeerEvent::Down(node)) => Input::PeerDown(node),
             Event::Peer(PeerEvent::Refused(node)) => Input::PeerRefused(node),
-            Event::LeaderRequest { request, deadline, reply, arrival } => {
-                return self.on_leader_request(request, deadline, reply, arrival);
-            }
+            Event::Call(call) => return self.on_call(call),
             Event::Read { key, evidence, deadline, reply } => {
                 let token = self.pending.add(Waiting::read(reply, &key));
                 Input::Read { token, key, evidence, deadline: self.timestamp(deadline) }
@@ -76,35 +72,26 @@ impl Owner {
     }
 
     /// Handles a client's request as the leader.
-    fn on_leader_request(
-        &mut self,
-        request: LeaderOperation,
-        until: Instant,
-        reply: ReplyTo,
-        arrival: Arrival,
-    ) {
-        let (deadline, (request, user)) = (self.timestamp(until), request.without_user());
-        match request {
-            LeaderOperation::As { .. } => unreachable!("the user was taken out"),
-            LeaderOperation::Base(LeaderRequest::Write(request)) => {
-                let token = self.pending.add(Waiting::Write { reply, arrival });
-                let request = Proposal { request: request.into(), user };
-                self.step_replica(Input::Write { token, request, deadline });
-            }
+    fn on_call(&mut self, call: LeaderCall) {
+        let LeaderCall { operation, user, deadline: until, arrival, reply } = call;
+        let deadline = self.timestamp(until);
+        match operation {
             LeaderOperation::Command(request) => {
-                let replay = Replay::of(&request.command, until);
-                let token = self.pending.add(Waiting::Command { reply, arrival, replay });
+                let token = self.pending.add(match &request.command {
+                    Command::Write(_) => Waiting::Write { reply, arrival },
+                    command => Waiting::Command { reply, arrival, replay: Replay::of(command, until) },
+                });
                 self.step_replica(Input::Write { token, request: Proposal { request, user }, deadline });
             }
             LeaderOperation::Lease(query) => {
                 let token = self.pending.add(Waiting::Lease(reply));
                 self.step_replica(Input::Lease { token, query, user, deadline });
             }
-            LeaderOperation::Base(LeaderRequest::Change { request, dry_run }) => {
+            LeaderOperation::Change { request, dry_run } => {
                 let token = self.pending.add(Waiting::Write { reply, arrival });
                 self.step_replica(Input::Change { token, request, dry_run, deadline });
             }
-            LeaderOperation::Base(LeaderRequest::Members) => {
+            LeaderOperation::Members => {
                 match members::account(self.cluster, &self.replica, &self.snapshots) {
                     Some(members) => reply.send(Response::Members(Box::new(members))),
                     None => reply.send(Response::Failed(Failure {

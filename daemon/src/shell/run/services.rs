@@ -41,7 +41,7 @@ impl Start {
     /// Accepts connections, and serves health and metrics, from the first moment on.
     pub(super) fn serve(&mut self, listeners: Listeners) {
         let node = &self.node;
-        let (forwarder, forwards) = Forwarder::new();
+        let (forwarder, forwards) = Forwarder::new(self.node.forwarded.clone());
         if let Some((listener, config)) = listeners.etcd.zip(self.config.etcd.as_ref()) {
             let native = listeners.native.address();
             let port =

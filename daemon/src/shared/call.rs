@@ -1,0 +1,65 @@
+//! The form in which a request travels to the leader, whichever port and protocol version it came from.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::lease::LeaseQuery;
+use quorumkv_protocol::membership::ChangeRequest;
+use quorumkv_protocol::transaction::Transaction;
+
+use super::ReplyTo;
+
+/// A request on its way to the owner, or to the forwarder if another node leads.
+#[derive(Debug)]
+pub(crate) struct LeaderCall {
+    pub(crate) operation: LeaderOperation,
+    /// The user whose rights the leader checks. Without one, the node that received the request has checked it,
+    /// as it always does for requests about members.
+    pub(crate) user: Option<Identity>,
+    pub(crate) deadline: Instant,
+    pub(crate) arrival: Arrival,
+    pub(crate) reply: ReplyTo,
+}
+
+/// An operation that only the leader serves.
+#[derive(Clone, Debug)]
+pub(crate) enum LeaderOperation {
+    /// A change of keys, leases, users or the history. A plain write is a [`Command::Write`].
+    Command(CommandRequest),
+    Lease(LeaseQuery),
+    Members,
+    Change {
+        request: ChangeRequest,
+        dry_run: bool,
+    },
+}
+
+/// How a request has reached this node's replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Arrival {
+    /// From a client of this node.
+    Direct,
+    /// From a client of this node, after another leader may have received it.
+    Retried,
+    /// From another node, which answers the client.
+    Forwarded,
+}
+
+impl LeaderOperation {
+    pub(crate) const fn command(&self) -> Option<&Command> {
+        match self {
+            Self::Command(request) => Some(&request.command),
+            Self::Lease(_) | Self::Members | Self::Change { .. } => None,
+        }
+    }
+
+    /// The bytes of the operation's keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        match self.command() {
+            Some(Command::Write(write)) => write.key().len() + write.value().map_or(0, Bytes::len),
+            command => command.and_then(Command::transaction).map_or(0, Transaction::bytes),
+        }
+    }
+}
