@@ -18,8 +18,8 @@ impl Monitored for Admin {
         if !self.0.is_ready() {
             return Readiness::NotReady(self.0.remarks());
         }
-        let as_pod = self.0.pod.as_ref().and_then(Pod::unreadiness);
-        as_pod.or_else(|| self.0.disk_remark().map(Readiness::Degraded)).unwrap_or(Readiness::Ready)
+        let as_pod = self.0.settings.pod.as_ref().and_then(Pod::unreadiness);
+        as_pod.or_else(|| self.0.health.disk_remark().map(Readiness::Degraded)).unwrap_or(Readiness::Ready)
     }
 
     async fn metrics(&self) -> Option<impl Borrow<Registry>> {
@@ -28,7 +28,7 @@ impl Monitored for Admin {
 
     /// It passes no read barrier, because metrics are needed most when there is no quorum.
     async fn verifier(&self, user: &str) -> Option<Verifier> {
-        let table = self.0.access().ok().filter(|_| !self.0.security.is_admin(user))?;
+        let table = self.0.users.access().ok().filter(|_| !self.0.security.is_admin(user))?;
         Verifier::parse(table.user(user)?.verifier.as_ref()?.expose())
     }
 }

@@ -98,7 +98,7 @@ pub(super) async fn press(Extension(visitor): Extension<Visitor>) -> Outcome<Sta
         visitor.console.controls.as_ref().ok_or_else(|| missing("Only kvd dev has these buttons."))?;
     visitor.require_writable()?;
     visitor.session().check("control", &Requirement::Operate)?;
-    let (query, configurations) = (&visitor.query, visitor.node().configurations());
+    let (query, configurations) = (&visitor.query, visitor.node().topology.configurations());
     let action = Action::ALL.into_iter().find(|action| query.text("action") == Some(action.name()));
     let member = query.number("node").and_then(|node| configurations.latest.member(node));
     let (action, member) = action.zip(member).ok_or_else(|| missing("There is no such node or action."))?;

@@ -107,7 +107,8 @@ impl Console {
             controls.publish_url(&self.node.address, &self.url);
         }
         let node = Arc::clone(&self.node);
-        let cluster = move || Some(node.cluster().filter(|_| !node.stopping.is_cancelled())?.to_string());
+        let cluster =
+            move || Some(node.topology.cluster().filter(|_| !node.stopping.is_cancelled())?.to_string());
         let routes = Router::new()
             .route("/", get(cluster::page))
             .route("/keys", get(keys::tree::page))
@@ -140,7 +141,7 @@ impl Console {
     /// The host and port of a member's console. Only the port comes from ZooKeeper, which other programs may be
     /// able to change: they must not choose the machine at which a user enters a password.
     fn address_of(&self, member: &Member) -> Option<(String, u16)> {
-        let urls = self.node.console_urls.borrow();
+        let urls = self.node.topology.console_urls.borrow();
         let port = urls.as_ref()?.get(&member.node)?.rsplit(':').next()?.parse().ok()?;
         Some((member.address.parse::<HostPort>().ok()?.host().to_owned(), port))
     }
@@ -153,7 +154,7 @@ impl Console {
 
     /// The consoles of the other members.
     fn others(&self) -> Vec<String> {
-        let configurations = self.node.configurations();
+        let configurations = self.node.topology.configurations();
         let others = configurations.latest.members().filter(|member| member.node != self.node.id);
         others.filter_map(|member| self.origin_of(member)).collect()
     }

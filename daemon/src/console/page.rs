@@ -75,7 +75,7 @@ impl Page {
         let node = visitor.node();
         let login = Link::to("/login").with("not", visitor.name().unwrap_or_default()).to_string();
         let label = if visitor.name().is_some() { "Switch user" } else { "Log in" };
-        let may_log_in = node.login_mode() != Mode::Off;
+        let may_log_in = node.users.login_mode() != Mode::Off;
         let links: Vec<_> =
             SECTIONS.into_iter().chain(may_log_in.then_some((login.as_str(), label))).collect();
         let frame = Frame {
@@ -86,7 +86,7 @@ impl Page {
             server: &node.address,
             visitor: visitor.name().or(visitor.is_read_only().then_some("read-only")),
             others,
-            cluster: &node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
+            cluster: &node.topology.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
             style: Some("/kvd.css"),
             live: self.live,
         };

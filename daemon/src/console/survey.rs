@@ -78,7 +78,8 @@ impl Console {
         if let Some(recent) = last.as_ref().filter(|last| last.finished.elapsed() < LIFETIME) {
             return Arc::clone(recent);
         }
-        let mut members: Vec<Member> = self.node.configurations().latest.members().cloned().collect();
+        let mut members: Vec<Member> =
+            self.node.topology.configurations().latest.members().cloned().collect();
         if members.is_empty() {
             members.push(Member { node: self.node.id, address: self.node.address.clone() });
         }
@@ -117,7 +118,8 @@ impl Console {
     }
 
     async fn status_of(&self, member: &Member) -> Option<NodeStatus> {
-        let hello = Hello::new(self.node.cluster(), Role::Client { name: "kvd's console".to_owned() });
+        let hello =
+            Hello::new(self.node.topology.cluster(), Role::Client { name: "kvd's console".to_owned() });
         let opened = self.node.dialer.connect(&member.address, &hello, CLIENT_FRAME_LIMIT).await;
         let (mut reader, mut writer, _) = opened.ok()?;
         let request =

@@ -60,14 +60,15 @@ impl Visitor {
             return Err((StatusCode::FORBIDDEN, "This node requires TLS: use https://\n").into_response());
         }
         let principal = match basic_credentials(request.headers()) {
-            Some((user, password)) if node.login_mode() != Mode::Off => {
+            Some((user, password)) if node.users.login_mode() != Mode::Off => {
                 check_password(node, peer, &user, &password).await?
             }
-            _ => node.principal_of(&peer.caller),
+            _ => node.users.principal_of(&peer.caller),
         };
         // Nodes without certificates ask each other for their reports anonymously, as for their status.
-        let is_exempt = request.uri().path() == REPORT_PATH && node.admits_anonymous();
-        if matches!(principal, Principal::Anonymous) && node.login_mode() == Mode::Require && !is_exempt {
+        let is_exempt = request.uri().path() == REPORT_PATH && node.users.admits_anonymous();
+        if matches!(principal, Principal::Anonymous) && node.users.login_mode() == Mode::Require && !is_exempt
+        {
             return Err(unauthorized(LOGIN_REQUIRED));
         }
         let session = Session::new(node, principal, peer.address);
@@ -173,7 +174,7 @@ impl Visitor {
         self.node().tasks.spawn_blocking(move || {
             let view = node.state().reader();
             let _ = sender.send(match read(&view) {
-                Ok(_) if node.is_quarantined() => {
+                Ok(_) if node.availability.is_quarantined() => {
                     Err(Page::problem(StatusCode::SERVICE_UNAVAILABLE, &sentence(&node.remarks())))
                 }
                 Ok(found) => Ok(found),
@@ -199,7 +200,7 @@ impl Visitor {
         let tests = vec![Test { span, comparison: Comparison::Equal, operand }];
         let steps = vec![Step::If { tests, then: 1, otherwise: 0 }, step];
         let (sequences, command) = (&self.console.sequences, Command::Transaction(Transaction { steps }));
-        let (ticket, since) = (sequences.begin(), self.node().committed());
+        let (ticket, since) = (sequences.begin(), self.node().freshness.committed());
         let request = CommandRequest { request: ticket.id(), floor: sequences.floor(), since, command };
         match self.call(ExtensionRequest::Command(request)).await {
             Ok(AnyResponse::Extension(ExtensionResponse::Executed(CommandResult { path, .. }))) => {
@@ -226,7 +227,7 @@ impl Visitor {
 
 /// Makes the browser ask for a login where none is required, or for another one than that of the user `not`.
 pub(super) async fn login(Extension(visitor): Extension<Visitor>) -> HttpResponse {
-    if visitor.name() == visitor.query.text("not") && visitor.node().login_mode() != Mode::Off {
+    if visitor.name() == visitor.query.text("not") && visitor.node().users.login_mode() != Mode::Off {
         return unauthorized("Give a user and its secret.");
     }
     Redirect::to("/").into_response()
@@ -244,13 +245,13 @@ async fn check_password(
     password: &[u8],
 ) -> Result<Principal, HttpResponse> {
     let unavailable = |failure: Failure| (StatusCode::SERVICE_UNAVAILABLE, sentence(&failure.message));
-    let known = node.credential(user).await.map_err(|failure| unavailable(failure).into_response())?;
+    let known = node.users.credential(user).await.map_err(|failure| unavailable(failure).into_response())?;
     let (verifier, principal) = known.map(|known| (known.verifier, known.principal)).unzip();
     let login = Login { user, address: peer.address, mechanism: "HTTP Basic" };
     let checked = node.security.check_password(login, password, verifier.as_ref()).await;
     checked.and(principal.ok_or(LoginError::Wrong)).map_err(|error| match error {
         // The majority may have another password.
-        LoginError::Wrong if node.is_cut_off() && !node.security.is_admin(user) => {
+        LoginError::Wrong if node.availability.is_cut_off() && !node.security.is_admin(user) => {
             unavailable(users_unknown()).into_response()
         }
         LoginError::Wrong => unauthorized(&sentence(&error.to_string())),

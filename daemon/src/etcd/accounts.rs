@@ -30,11 +30,11 @@ impl Accounts for NodeAccounts {
     }
 
     fn login(&self) -> Mode {
-        self.node.login_mode()
+        self.node.users.login_mode()
     }
 
     fn table(&self) -> Result<Arc<AccessTable>, Status> {
-        Ok(self.node.access()?)
+        Ok(self.node.users.access()?)
     }
 
     fn tables(&self) -> watch::Receiver<Arc<AccessTable>> {

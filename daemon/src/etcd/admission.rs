@@ -36,11 +36,11 @@ pub(super) async fn accept(
         }
         Err(AcceptError::Io(_)) => return None,
     };
-    if stream.caller().is_node() && node.login_mode() != Mode::Off {
+    if stream.caller().is_node() && node.users.login_mode() != Mode::Off {
         node.security.explain_certificate(stream.caller(), address);
     }
     let user = stream.caller().user();
-    if let Some(user) = user.filter(|_| node.login_mode() != Mode::Off) {
+    if let Some(user) = user.filter(|_| node.users.login_mode() != Mode::Off) {
         node.security.conclude_login(Login { user, address, mechanism: "certificate" }, true).await.ok()?;
     }
     let peer = Peer::new(address, user);
@@ -57,7 +57,7 @@ pub(super) async fn overstayed(node: &Node, peer: &Peer, is_tls: bool, evicted: 
         };
     }
     let anonymous = node.security.count_connection(is_tls, true);
-    if node.login_mode() == Mode::Require {
+    if node.users.login_mode() == Mode::Require {
         tokio::select! {
             biased;
             () = peer.logged_in() => {}

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::config::EtcdConfig;
-use crate::shared::Node;
+use crate::shared::{Node, Service};
 
 /// How long a measured size of the state is reported. Measuring visits every file.
 const SIZE_LIFETIME: Duration = Duration::from_secs(1);
@@ -44,16 +44,13 @@ impl Cluster for NodeCluster {
     fn status(&self) -> NodeStatus {
         let node = &self.node;
         let status = node.status();
-        let is_damaged = node.is_quarantined() || node.undecided().is_some();
-        let faults = [(Fault::DiskFull, node.disk_remark().is_some()), (Fault::Damaged, is_damaged)];
-        let is_member = !matches!(status.role, NodeRole::Forming | NodeRole::Outsider);
-        let is_unavailable =
-            node.stopping.is_cancelled() || node.is_drained() || node.is_quarantined() || node.is_cut_off();
+        let is_damaged = node.availability.is_quarantined() || node.health.undecided().is_some();
+        let faults = [(Fault::DiskFull, node.health.disk_remark().is_some()), (Fault::Damaged, is_damaged)];
         NodeStatus {
             leader: status.leader.map(NodeId::get),
             committed: status.committed,
             is_learner: status.role == NodeRole::Learner,
-            is_serving: is_member && !is_unavailable,
+            is_serving: node.availability.check(Service::Full).is_ok(),
             faults: faults
                 .into_iter()
                 .filter_map(|(fault, is_present)| is_present.then_some(fault))
@@ -80,12 +77,12 @@ impl Cluster for NodeCluster {
 
     fn members(&self) -> BoxFuture<'_, Vec<ClusterMember>> {
         Box::pin(async {
-            let mut listing = self.node.client_urls.subscribe();
+            let mut listing = self.node.topology.client_urls.subscribe();
             // Without ZooKeeper, a node that has just started knows only its own URL.
             let _ = timeout(LISTING_TIMEOUT, listing.wait_for(Option::is_some)).await;
             let mut urls = listing.borrow().clone().unwrap_or_default();
             urls.insert(self.node.id, self.url.clone());
-            let configurations = self.node.configurations();
+            let configurations = self.node.topology.configurations();
             let describe = |member: &Member| ClusterMember {
                 id: member.node.get(),
                 address: member.address.clone(),

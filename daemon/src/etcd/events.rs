@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::view::revision_at;
-use crate::shared::Node;
+use crate::shared::{Node, Unavailable};
 use crate::watch::{Feed, Hub, Outage};
 
 /// How often a stream that stays through an outage looks at the node.
@@ -37,7 +37,7 @@ impl HubEvents {
     async fn ending_outage(&self, requires_leader: bool) -> Outage {
         loop {
             let outage = self.hub.outage(requires_leader).await;
-            if requires_leader || !matches!(outage, Outage::CutOff | Outage::Stale) {
+            if requires_leader || !matches!(outage, Outage::Node(Unavailable::CutOff) | Outage::Stale) {
                 return outage;
             }
             sleep(OUTAGE_CHECK).await;
@@ -57,9 +57,9 @@ impl Events for HubEvents {
     /// All codes are `Unavailable`: clientv3 gives its watches up after most others.
     fn outage(&self, requires_leader: bool) -> BoxFuture<'_, Status> {
         Box::pin(self.ending_outage(requires_leader).map(|outage| match outage {
-            Outage::Stopping | Outage::Drained => Status::STOPPED,
+            Outage::Node(Unavailable::Stopping | Unavailable::Drained) => Status::STOPPED,
             Outage::Leaderless => Status::NO_LEADER,
-            Outage::NotMember | Outage::Damaged | Outage::CutOff | Outage::Stale => Status::UNHEALTHY,
+            Outage::Node(_) | Outage::Stale => Status::UNHEALTHY,
         }))
     }
 }

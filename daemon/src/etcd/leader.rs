@@ -116,7 +116,7 @@ impl LeaderClient {
             return Ok(Err(reason));
         }
         let (ticket, mut backoff) = (self.sequences.begin(), Backoff::until(deadline));
-        let (mut since, mut certainty) = (self.node.committed(), Certainty::NotApplied);
+        let (mut since, mut certainty) = (self.node.freshness.committed(), Certainty::NotApplied);
         loop {
             let (request, floor) = (ticket.id(), self.sequences.floor());
             let request = CommandRequest { request, floor, since, command: command.clone() };
@@ -135,7 +135,7 @@ impl LeaderClient {
                 Err(Failure { code: ErrorCode::RequestExpired, .. })
                     if certainty == Certainty::NotApplied =>
                 {
-                    since = self.node.committed();
+                    since = self.node.freshness.committed();
                     (Status::TIMED_OUT, true)
                 }
                 Err(failure) => {
@@ -182,7 +182,7 @@ impl LeaderClient {
         let (reply, response) = oneshot::channel();
         let call =
             LeaderCall { operation, user, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
-        if self.node.leadership() == Leadership::Leading {
+        if self.node.topology.leadership() == Leadership::Leading {
             if self.node.events.send(Event::Call(call)).await.is_err() {
                 return Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN));
             }

@@ -92,13 +92,13 @@ impl Port {
     /// with etcd: gRPC clients send nothing to a server that has not greeted them, and use the other nodes.
     pub(crate) async fn serve(self, listener: Listener) {
         let (tasks, stopping) = (self.node.tasks.clone(), self.node.stopping.clone());
-        let total = self.node.connections.available_permits();
+        let total = self.node.limits.connections.available_permits();
         if stopping.run_until_cancelled(self.prepare()).await.is_none() {
             return;
         }
         tracing::info!(address = %listener.address(), "serving etcd's API");
         if let Some(address) =
-            self.accounts.exposed_port().filter(|_| self.node.login_mode() == Mode::Require)
+            self.accounts.exposed_port().filter(|_| self.node.users.login_mode() == Mode::Require)
         {
             tracing::warn!(
                 "authentication is enabled, but whoever reaches {address} can pose as a node: start with --secure DIR"
@@ -117,12 +117,12 @@ impl Port {
 
     /// Catches up, so that no client sees an older revision than before a restart, and turns history on.
     async fn prepare(&self) {
-        let deadline = || Instant::now() + self.node.read_timeout;
+        let deadline = || Instant::now() + self.node.settings.read_timeout;
         while !self.node.is_ready() || self.store.catch_up(deadline()).await.is_err() {
             sleep(START_PAUSE).await;
         }
         // The barrier can pass before the node has published that its users are current.
-        while self.node.access().is_err() && self.node.refresh_access().await.is_err() {
+        while self.node.users.access().is_err() && self.node.users.refresh_access().await.is_err() {
             sleep(START_PAUSE).await;
         }
         let started = Instant::now();
@@ -138,7 +138,7 @@ impl Port {
 
     async fn serve_connection(self: Arc<Self>, Connection { stream, address, eviction }: Connection) {
         let node = &self.node;
-        let Ok(_slot) = node.connections.try_acquire() else { return };
+        let Ok(_slot) = node.limits.connections.try_acquire() else { return };
         let _counted = node.metrics.connected("etcd");
         let mut evicted = Box::pin(eviction.evicted());
         let accepted = tokio::select! {
@@ -152,8 +152,7 @@ impl Port {
         let mut served = pin!(self.server.serve_connection(stream, Arc::clone(&peer), &go_away));
         tokio::select! {
             biased;
-            () = node.out_of_service() => {}
-            () = node.stopping.cancelled() => {}
+            () = node.availability.out_of_service() => {}
             () = &mut overstayed => {}
             () = &mut served => return,
         }

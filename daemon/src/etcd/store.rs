@@ -86,8 +86,11 @@ impl NodeStore {
         let pass = async {
             let mut backoff = Backoff::until(deadline);
             loop {
-                let Err(failure) = self.node.barrier(deadline).await else { return Ok(()) };
-                if !is_transient(failure.code) || self.node.is_quarantined() || !backoff.pause().await {
+                let Err(failure) = self.node.freshness.barrier(deadline).await else { return Ok(()) };
+                if !is_transient(failure.code)
+                    || self.node.availability.is_quarantined()
+                    || !backoff.pause().await
+                {
                     return Err(failure.into());
                 }
             }
@@ -173,8 +176,8 @@ impl NodeStore {
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
         let result = self.leader.commit(command, user, deadline).await?;
-        if !self.node.has_applied(result.version) {
-            let applied = timeout_at(deadline.into(), self.node.applied(result.version));
+        if !self.node.freshness.has_applied(result.version) {
+            let applied = timeout_at(deadline.into(), self.node.freshness.applied(result.version));
             applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
         }
         Ok(result)
@@ -185,7 +188,7 @@ impl Store for NodeStore {
     fn position(&self) -> Position {
         let applied = self.node.state().applied();
         Position {
-            cluster: self.node.cluster().map_or(0, ClusterId::get),
+            cluster: self.node.topology.cluster().map_or(0, ClusterId::get),
             member: self.node.id.get(),
             version: applied.version,
             term: applied.epoch.counter(),
@@ -255,12 +258,13 @@ impl Store for NodeStore {
         if self.node.state().is_resident(key, projection.into()) {
             return None;
         }
-        let loading = self.node.prefetch(key.clone(), projection.into(), deadline);
+        let loading = self.node.cold_reader.prefetch(key.clone(), projection.into(), deadline);
         Some(Box::pin(async move { loading.await.map(drop).map_err(|_| Status::TIMED_OUT) }))
     }
 
     fn spawn_lookup(&self, job: Box<dyn FnOnce() + Send>, deadline: Instant) -> Pending<'_, ()> {
-        let running = timeout_at(deadline.into(), self.node.prefetch_with(Lane::Clients, |_, _| job()));
+        let running =
+            timeout_at(deadline.into(), self.node.cold_reader.prefetch_with(Lane::Clients, |_, _| job()));
         Box::pin(async move { running.await.map(drop).map_err(|_| Status::TIMED_OUT) })
     }
 

@@ -27,12 +27,12 @@ pub(super) struct NodeView {
 /// The result of a read from this database, unless the state has turned out to be damaged.
 pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>) -> Result<T, Status> {
     match read {
-        Ok(_) if node.is_quarantined() => Err(Status::UNHEALTHY),
+        Ok(_) if node.availability.is_quarantined() => Err(Status::UNHEALTHY),
         Ok(found) => Ok(found),
         Err(error) => {
             drop(unreadable(node, &error, database));
             // The other nodes have the key. Clients try them after this code, and not after that of corruption.
-            Err(if node.is_sole_voter() { Status::CORRUPT } else { Status::UNHEALTHY })
+            Err(if node.topology.is_sole_voter() { Status::CORRUPT } else { Status::UNHEALTHY })
         }
     }
 }
@@ -40,7 +40,7 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
 /// The revision of the keys at an applied version. As in etcd, it is 1 before the first change.
 pub(super) fn revision_at(node: &Node, version: Version) -> Version {
     // The headers of older releases name any entry, and must not seem to go back for a client that changes nodes.
-    if node.has_member_below(LARGE_ENTRIES) {
+    if node.topology.has_member_below(LARGE_ENTRIES) {
         return version;
     }
     let database = node.state().database();

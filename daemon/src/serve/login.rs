@@ -15,7 +15,7 @@ const UNBOUND: &str = "a login over TLS has to be bound to its connection by tls
 
 /// Authenticates a client.
 pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result<Principal, Denial> {
-    let mode = node.login_mode();
+    let mode = node.users.login_mode();
     if mode != Mode::Off
         && greeting.version() >= LOGINS
         && let Some(Credentials::Scram { first }) = greeting.credentials()?
@@ -23,7 +23,7 @@ pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result
         return scram(node, greeting, &first).await;
     }
     match (&greeting.caller, mode) {
-        (caller @ (Caller::Anonymous | Caller::Unlisted(_)), _) if !node.admits_anonymous() => {
+        (caller @ (Caller::Anonymous | Caller::Unlisted(_)), _) if !node.users.admits_anonymous() => {
             return Err(Denial::NotPermitted(caller.why_no_user().unwrap_or(LOGIN_REQUIRED).to_owned()));
         }
         (Caller::Node(_) | Caller::Anonymous | Caller::Unlisted(_), _) | (Caller::User(_), Mode::Off) => {}
@@ -39,11 +39,11 @@ pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result
             node.security.conclude_login(login, true).await.map_err(refused)?;
             // A node that cannot know the users still tells its status, and fails all else as `not_ready`.
             if !node.security.is_admin(certificate.common_name()) {
-                let _ = node.refresh_access().await;
+                let _ = node.users.refresh_access().await;
             }
         }
     }
-    Ok(node.principal_of(&greeting.caller))
+    Ok(node.users.principal_of(&greeting.caller))
 }
 
 /// Runs SCRAM-SHA-256. An unknown name gets a challenge too, so that the exchange does not tell who exists.
@@ -55,9 +55,9 @@ async fn scram(node: &Node, greeting: &mut Greeting, first: &ScramMessage) -> Re
     }
     let user = first.user().to_owned();
     let unavailable = |failure: Failure| Denial::Refused(failure.code, failure.message);
-    let known = node.credential(&user).await.map_err(unavailable)?;
+    let known = node.users.credential(&user).await.map_err(unavailable)?;
     // The majority may have another password, and a client gives up on one that is called wrong.
-    let may_be_stale = node.is_cut_off() && !node.security.is_admin(&user);
+    let may_be_stale = node.availability.is_cut_off() && !node.security.is_admin(&user);
     let (verifier, principal) = known.map(|known| (known.verifier, known.principal)).unzip();
     let verifier = verifier.unwrap_or_else(|| node.security.mock_verifier(&user, Hash::Sha256));
     let (server, challenge) = Server::begin(first, verifier, greeting.binding.as_ref())

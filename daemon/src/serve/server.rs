@@ -41,7 +41,11 @@ impl PeerHandler for Port {
 
     fn identity(&self) -> LocalIdentity {
         let node = &self.clients.node;
-        LocalIdentity { node: node.id, cluster: node.cluster(), committed: node.committed() }
+        LocalIdentity {
+            node: node.id,
+            cluster: node.topology.cluster(),
+            committed: node.freshness.committed(),
+        }
     }
 
     fn security(&self) -> &Security {
@@ -49,7 +53,7 @@ impl PeerHandler for Port {
     }
 
     fn address_book(&self) -> &AddressBook {
-        &self.clients.node.address_book
+        &self.clients.node.topology.address_book
     }
 
     async fn admit_client(&self, greeting: &mut Greeting) -> Result<Option<Admitted<Principal>>, Denial> {
@@ -68,7 +72,7 @@ impl PeerHandler for Port {
             Role::Client { .. } => false,
         };
         let slot = if forwarded { self.forwarders.try_acquire().ok() } else { None };
-        let Some(_slot) = slot.or_else(|| self.clients.node.connections.try_acquire().ok()) else {
+        let Some(_slot) = slot.or_else(|| self.clients.node.limits.connections.try_acquire().ok()) else {
             let message = "this node has as many connections as it accepts: try another node, or later";
             return Err(handshake.refuse(ErrorCode::Overloaded, message).await);
         };
@@ -80,7 +84,7 @@ impl PeerHandler for Port {
         let (expected, node) = (handshake.unchecked_cluster, &self.clients.node);
         // A client of the cluster that this one replaces may connect while this node starts. This needs no waker:
         // each request wakes the task, and the check comes first.
-        let is_foreign = poll_fn(|_| match expected.zip(node.cluster()) {
+        let is_foreign = poll_fn(|_| match expected.zip(node.topology.cluster()) {
             Some((expected, actual)) if expected != actual => Poll::Ready(()),
             Some(_) | None => Poll::Pending,
         });

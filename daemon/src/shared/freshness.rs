@@ -2,18 +2,58 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Version};
-use tokio::sync::oneshot;
+use quorumkv_replica::Status;
+use quorumkv_state::State;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
+use tokio_util::sync::CancellationToken;
 
 use super::replies::{SHUTTING_DOWN, failure_of};
-use super::{Event, Node};
+use super::{Age, Clocks, Event};
 
-impl Node {
+/// How far this node's state is behind the cluster, and the ways to wait for it.
+#[derive(Debug)]
+pub(crate) struct Freshness {
+    state: State,
+    events: mpsc::Sender<Event>,
+    stopping: CancellationToken,
+    committed: AtomicU64,
+    age: RwLock<Age>,
+    version_waiters: VersionWaiters,
+}
+
+impl Freshness {
+    pub(super) fn new(state: State, events: mpsc::Sender<Event>, stopping: CancellationToken) -> Self {
+        let (committed, age) = (AtomicU64::new(0), RwLock::new(Age::new(Clocks::read())));
+        Self { state, events, stopping, committed, age, version_waiters: VersionWaiters::default() }
+    }
+
+    /// Follows the replica's status, and wakes the tasks whose version is applied.
+    pub(super) fn publish(&self, status: &Status) {
+        self.committed.store(status.committed.get(), Ordering::Relaxed);
+        self.version_waiters.advance(status.applied);
+    }
+
+    /// A version that is known to be committed.
+    pub(crate) fn committed(&self) -> Version {
+        Version::new(self.committed.load(Ordering::Relaxed))
+    }
+
+    /// The owner reports that the state has every entry that was committed before this time.
+    pub(crate) fn confirm_state(&self, at: Instant) {
+        self.age.write().unwrap_or_else(PoisonError::into_inner).confirm(at, Clocks::read());
+    }
+
+    /// A bound on the age of what is read from the state after this call.
+    pub(crate) fn age(&self) -> Age {
+        *self.age.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits until the state includes every write that was acknowledged before this call.
     pub(crate) async fn barrier(&self, deadline: Instant) -> Result<(), Failure> {
         let (passed, result) = oneshot::channel();
@@ -44,14 +84,14 @@ impl Node {
     }
 
     pub(crate) fn has_applied(&self, version: Version) -> bool {
-        self.state().applied().version >= version
+        self.state.applied().version >= version
     }
 }
 
 /// The tasks that wait for a version to be applied, each of which is woken once. Each has a request in flight,
 /// which bounds their number.
 #[derive(Debug, Default)]
-pub(super) struct VersionWaiters {
+struct VersionWaiters {
     waiters: Mutex<Waiters>,
     /// Spares the owner the lock while no task waits.
     has_waiters: AtomicBool,
@@ -67,7 +107,7 @@ struct Registration<'a>(&'a VersionWaiters, (Version, u64));
 
 impl VersionWaiters {
     /// The state has applied everything up to this version.
-    pub(super) fn advance(&self, applied: Version) {
+    fn advance(&self, applied: Version) {
         // `wait` accesses the two atomics in the opposite order, so one side sees the other.
         self.applied.store(applied.get(), Ordering::SeqCst);
         if !self.has_waiters.load(Ordering::SeqCst) {

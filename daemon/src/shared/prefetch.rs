@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorumkv_node::Tasks;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
 use quorumkv_state::{Need, Pin, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
 
-use super::Node;
 use super::replies::failure_of;
+use crate::metrics::Metrics;
 
 /// The message for a read that has waited for the disk until its deadline, or that too many others precede.
 pub(crate) const SLOW_DISK: &str = "this node's disk cannot keep up with reads: try another node";
@@ -28,14 +29,14 @@ pub(crate) enum Lane {
     Samples,
 }
 
-/// The free slots of the lanes.
+/// Reads the state on a bounded number of threads.
 #[derive(Debug)]
-pub(super) struct Lanes([Arc<Semaphore>; 2]);
-
-impl Default for Lanes {
-    fn default() -> Self {
-        Self([(); 2].map(|()| Arc::new(Semaphore::new(SLOTS))))
-    }
+pub(crate) struct ColdReader {
+    state: State,
+    tasks: Tasks,
+    metrics: Arc<Metrics>,
+    /// The free slots of each lane.
+    lanes: [Arc<Semaphore>; 2],
 }
 
 /// Loaded rows. They stay in memory, and take a slot of their lane, until this is dropped.
@@ -45,14 +46,18 @@ pub(crate) struct Prefetched {
     _slot: OwnedSemaphorePermit,
 }
 
-impl Node {
+impl ColdReader {
+    pub(super) fn new(state: State, tasks: Tasks, metrics: Arc<Metrics>) -> Self {
+        Self { state, tasks, metrics, lanes: [(); 2].map(|()| Arc::new(Semaphore::new(SLOTS))) }
+    }
+
     /// Runs `load`, which reads a few keys, on a blocking thread as soon as a slot is free.
     pub(crate) async fn prefetch_with<T: Send + 'static>(
         &self,
         lane: Lane,
         load: impl FnOnce(&State, &mut Pin) -> T + Send + 'static,
     ) -> (T, Prefetched) {
-        let slots = Arc::clone(&self.lanes.0[lane as usize]);
+        let slots = Arc::clone(&self.lanes[lane as usize]);
         let slot = slots.acquire_owned().await.expect("the semaphore is never closed");
         let (state, (sender, loaded)) = (self.state.clone(), oneshot::channel());
         self.tasks.spawn_blocking(move || {

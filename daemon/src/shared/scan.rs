@@ -73,7 +73,7 @@ impl Scan {
         let (tasks, node) = (node.tasks.clone(), Arc::clone(node));
         tasks.spawn_blocking(move || match self.read_permitted(&node, &reply) {
             // Damage may have been found in the state after the scan was accepted.
-            _ if node.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+            _ if node.availability.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
             Err(Refused::Unreadable(error, database)) => fail_unreadable(&node, &error, database, reply),
             Err(Refused::Denied(failure)) => reply.send(Response::Failed(*failure)),
             Err(Refused::Gone) => reply.send(Response::SnapshotGone),
@@ -98,7 +98,7 @@ impl Scan {
     }
 
     fn read(&self, node: &Node, user: Option<&str>) -> Result<AnyResponse, Refused> {
-        let (snapshots, state) = (&node.snapshots, node.state());
+        let (snapshots, state) = (&node.limits.snapshots, node.state());
         let view = match self.source {
             Source::Snapshot(snapshot) => snapshots.get(snapshot, user).ok_or(Refused::Gone)?,
             Source::Present | Source::NewSnapshot => Arc::new(state.reader()),

@@ -1,20 +1,16 @@
 //! The status of a node, as it reports it.
 
-use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorumkv_protocol::client::{DamageFound, DamagedPart, GaveUp, NodeRole, NodeStatus};
+use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::{Epoch, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
 
-use super::Node;
+use super::{Node, Service};
 
 /// A leader that was not heard for this long does not count.
 const LEADER_SILENCE: Duration = Duration::from_secs(2);
-
-/// How long a difference between states is reported. They are compared again in the meantime.
-const DIFFERENCE_REPORTED_FOR: Duration = Duration::from_secs(300);
 
 /// How the remarks of a stopping node begin.
 pub(crate) const STOPPING: &str = "this node is stopping";
@@ -38,21 +34,20 @@ impl Node {
     /// Why this node is unready or degraded. Empty if it is healthy.
     pub(crate) fn remarks(&self) -> String {
         let problem = Some(self.problem()).filter(|problem| !problem.is_empty());
-        let remarks = [problem, self.disk_remark(), self.release_remark()];
+        let remarks = [problem, self.health.disk_remark(), self.release_remark()];
         remarks.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     /// The most severe problem of this node, apart from disk space. Empty if there is none.
     fn problem(&self) -> String {
-        let published = self.published();
+        let published = self.health.published();
         let Some((status, now)) = published.replica else {
             return published.forming;
         };
         match status.membership {
             Membership::Removed { .. } => return "this node was removed from the cluster".to_owned(),
             Membership::Outsider => {
-                let lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                return lost.unwrap_or_else(|| {
+                return published.recovery_advice.unwrap_or_else(|| {
                     format!(
                         "this node is not a member of the cluster: add it with `kvctl member add {}`",
                         self.address
@@ -64,12 +59,12 @@ impl Node {
         if self.stopping.is_cancelled() {
             return STOPPING.to_owned();
         }
-        if self.is_drained() {
+        if self.availability.is_drained() {
             return "this node is drained: it serves no clients and declines leadership (kvctl drain --undo ends that)".to_owned();
         }
         if let Some(found) = published.damage.filter(|found| found.repaired.is_none()) {
             let remedy = match found.part {
-                _ if self.is_rejoining.load(Ordering::Relaxed) => "; it is restored from the other nodes",
+                _ if self.health.is_rejoining() => "; it is restored from the other nodes",
                 DamagedPart::State if status.damaged => {
                     "; it is not used, and about to be replaced by the leader's"
                 }
@@ -85,7 +80,7 @@ impl Node {
         if let Some(stall) = status.stall {
             return stall.to_string();
         }
-        if let Some(what) = self.undecided() {
+        if let Some(what) = self.health.undecided() {
             return what;
         }
         if let Some(degraded) = published.degraded {
@@ -103,7 +98,7 @@ impl Node {
         if silence > LEADER_SILENCE {
             return format!("the leader has not been heard for {} s", silence.as_secs());
         }
-        if self.is_cut_off() {
+        if self.availability.is_cut_off() {
             return "this node cannot reach a majority of the members".to_owned();
         }
         if status.restoring {
@@ -112,30 +107,39 @@ impl Node {
         String::new()
     }
 
-    /// On the leader: the replicas whose states were recently found to differ, without a majority for either.
-    pub(crate) fn undecided(&self) -> Option<String> {
-        let is_recent = |(_, at): &(String, Instant)| at.elapsed() < DIFFERENCE_REPORTED_FOR;
-        self.published().undecided.filter(is_recent).map(|(what, _)| what)
+    /// On the leader: the members that cannot read the log.
+    ///
+    /// Older members that can are healthy. A remark would fail `kvctl status`, for which a rolling upgrade waits.
+    fn release_remark(&self) -> Option<String> {
+        if !self.load.leads() || self.state().settings().protocol < TRANSACTIONS {
+            return None;
+        }
+        let configurations = self.topology.configurations();
+        let members = configurations.latest.members().filter(|member| self.is_outdated(member.node));
+        let addresses: Vec<&str> = members.map(|member| member.address.as_str()).collect();
+        (!addresses.is_empty()).then(|| {
+            format!(
+                "not upgraded: {}; an older release cannot read this cluster's log, so it receives no entries and stays a learner",
+                addresses.join(", ")
+            )
+        })
     }
 
     /// Whether this node can serve writes and quorum reads. A nearly full disk does not count: a load
     /// balancer must still send it the deletes that free space.
     pub(crate) fn is_ready(&self) -> bool {
-        !self.is_drained()
-            && !self.stopping.is_cancelled()
-            && self.published().replica.is_some_and(|(status, now)| {
+        self.availability.check(Service::Full).is_ok()
+            && self.health.published().replica.is_some_and(|(status, now)| {
                 status.leader.is_some()
                     && now.since(status.leader_heard) <= LEADER_SILENCE
                     && !status.restoring
-                    && !status.damaged
                     && status.stall.is_none()
-                    && !self.is_cut_off()
             })
     }
 
     /// The status of this node.
     pub(crate) fn status(&self) -> NodeStatus {
-        let published = self.published();
+        let published = self.health.published();
         let replica = published.replica.map(|(status, _)| status);
         let heard = |(status, now): (Status, Timestamp)| now.since(status.leader_heard) <= LEADER_SILENCE;
         let leader =
@@ -143,11 +147,11 @@ impl Node {
         NodeStatus {
             node: self.id,
             address: self.address.clone(),
-            cluster: self.cluster(),
+            cluster: self.topology.cluster(),
             role: replica.map_or(NodeRole::Forming, |status| role(&status)),
             epoch: replica.map_or(Epoch::ZERO, |status| status.promise),
             leader,
-            leader_address: leader.and_then(|leader| self.address_of(leader)),
+            leader_address: leader.and_then(|leader| self.topology.address_of(leader)),
             last: replica.map_or(Version::ZERO, |status| status.last.version),
             committed: replica.map_or(Version::ZERO, |status| status.committed),
             applied: replica.map_or(Version::ZERO, |status| status.applied),
@@ -158,7 +162,7 @@ impl Node {
             remarks: self.remarks(),
             software: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_s: self.started.elapsed().as_secs(),
-            members: self.configurations().latest.members().cloned().collect(),
+            members: self.topology.configurations().latest.members().cloned().collect(),
             takeover: published.takeover,
             gave_up: published.gave_up.map(|(epoch, why, at)| GaveUp {
                 epoch,

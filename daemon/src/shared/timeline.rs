@@ -77,13 +77,11 @@ impl Timeline {
             self.record(MilestoneKind::Trouble, &member.address, what.to_owned(), Some(member.node.get()));
         }
     }
-}
 
-impl Node {
-    /// Records a notice of the replica, if it is a milestone.
-    pub(crate) fn record_milestone(&self, notice: &Notice) {
+    /// Records a notice of the replica of `here`, if it is a milestone.
+    pub(crate) fn record_notice(&self, here: &Node, notice: &Notice) {
         use MilestoneKind::{Election, Progress, Trouble};
-        let name = |node: NodeId| self.address_of(node).unwrap_or_else(|| node.to_string());
+        let name = |node: NodeId| here.topology.address_of(node).unwrap_or_else(|| node.to_string());
         let (kind, epoch, what) = match notice {
             Notice::Established { epoch, .. } | Notice::Following { epoch } => {
                 (Election, Some(epoch), format!("was elected leader of epoch {}", epoch.counter()))
@@ -104,12 +102,13 @@ impl Node {
             }
             _ => return,
         };
-        let other = epoch.map(|epoch| epoch.node()).filter(|&node| node != self.id);
+        let other = epoch.map(|epoch| epoch.node()).filter(|&node| node != here.id);
         // A node that joins does not know the leader's address yet. The others have recorded its election.
-        let Some(subject) = other.map_or_else(|| Some(self.address.clone()), |node| self.address_of(node))
+        let Some(subject) =
+            other.map_or_else(|| Some(here.address.clone()), |node| here.topology.address_of(node))
         else {
             return;
         };
-        self.timeline.record(kind, &subject, what, epoch.map(|epoch| epoch.counter()));
+        self.record(kind, &subject, what, epoch.map(|epoch| epoch.counter()));
     }
 }

@@ -68,11 +68,11 @@ async fn find_others(node: &Node, cluster: ClusterId, coordinator: &Coordinator)
     let mut is_registered = false;
     loop {
         is_registered &= !node.has_moved();
-        if (!is_registered || node.leadership() == Leadership::Unknown)
+        if (!is_registered || node.topology.leadership() == Leadership::Unknown)
             && let Ok(registered) = registered(coordinator, ZOOKEEPER_TIMEOUT).await
         {
             is_registered = is_registered || register(node, cluster, coordinator, &registered).await;
-            node.address_book.register(&registered);
+            node.topology.address_book.register(&registered);
         }
         sleep(PAUSE).await;
     }
@@ -84,7 +84,8 @@ async fn update_address(node: &Node, cluster: ClusterId) {
     let (mut leaderless_checks, mut refused, mut logged) = (0, 0, None);
     loop {
         let has_moved = node.has_moved();
-        leaderless_checks = if node.leadership() == Leadership::Unknown { leaderless_checks + 1 } else { 0 };
+        leaderless_checks =
+            if node.topology.leadership() == Leadership::Unknown { leaderless_checks + 1 } else { 0 };
         let why = if has_moved || leaderless_checks >= MAX_SILENT_CHECKS {
             relocate(node, cluster).await.err()
         } else {
@@ -130,7 +131,7 @@ async fn register(
 /// Whether the members know this node at its own address. They commit a move before it reaches this node's
 /// log.
 async fn is_known_here(node: &Node, cluster: ClusterId) -> bool {
-    if node.address_of(node.id).as_ref() == Some(&node.address) {
+    if node.topology.address_of(node.id).as_ref() == Some(&node.address) {
         return true;
     }
     fetch_members(node, cluster).await.is_ok_and(|(members, _)| {
@@ -152,16 +153,16 @@ async fn relocate(node: &Node, cluster: ClusterId) -> Result<(), String> {
         change: Change::relocate(node.id, node.address.clone()),
         force,
     };
-    if node.leadership() == Leadership::Leading {
+    if node.topology.leadership() == Leadership::Leading {
         let force = identity_at(node, cluster, &node.address).await.is_some_and(|(id, _)| id == node.id);
         // The owner stops only when the process is about to exit.
-        let _ = node.events.send(Event::Change(change(node.committed(), force))).await;
+        let _ = node.events.send(Event::Change(change(node.freshness.committed(), force))).await;
         return Ok(());
     }
     let (members, via) = fetch_members(node, cluster).await?;
     let known = members.members.iter().find(|known| known.member.node == node.id);
     let Some(known) = known.filter(|known| known.member.address != node.address) else { return Ok(()) };
-    if known.live && node.leadership() == Leadership::Unknown {
+    if known.live && node.topology.leadership() == Leadership::Unknown {
         return Err(format!("another process with its identity is heard from {}", known.member.address));
     }
     let mut force = false;
@@ -201,7 +202,7 @@ async fn fetch_members(node: &Node, cluster: ClusterId) -> Result<(Box<Members>,
             }
         })
     };
-    let others = node.address_book.peer_addresses(node.id);
+    let others = node.topology.address_book.peer_addresses(node.id);
     if others.is_empty() {
         return Err("there is no other member".to_owned());
     }

@@ -100,7 +100,8 @@ async fn form_first(
     coordinator: &Coordinator,
 ) -> Result<Membership, FormError> {
     let size = config.cluster_size;
-    node.set_forming(format!("the cluster is being formed: waiting for ZooKeeper at {}", config.zookeeper));
+    node.health
+        .set_forming(format!("the cluster is being formed: waiting for ZooKeeper at {}", config.zookeeper));
     let stored = loop {
         let stored = retry(|| coordinator.configuration(ZOOKEEPER_TIMEOUT)).await;
         // Without a disk, each start is a first start. So the node registers, to show that the one before it
@@ -116,7 +117,7 @@ async fn form_first(
             None => {}
         }
         let registered = retry(|| coordinator.members(ZOOKEEPER_TIMEOUT)).await;
-        node.set_forming(format!(
+        node.health.set_forming(format!(
             "the cluster is being formed: {} of {size} nodes have registered",
             registered.len()
         ));

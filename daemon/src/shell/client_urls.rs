@@ -28,7 +28,7 @@ pub(super) async fn keep(
 ) {
     let own = url.map(|url| ClientUrl { node: node.id.get(), url });
     let registered = retry(|| coordinator.client_urls(ZOOKEEPER_TIMEOUT)).await;
-    let configurations = node.configurations();
+    let configurations = node.topology.configurations();
     // The URL of a former member passes to its replacement, so that the znodes do not pile up.
     let is_replaced = |other: &ClientUrl| {
         own.as_ref().is_some_and(|own| own.url == other.url && own.node != other.node)

@@ -43,7 +43,7 @@ pub(super) async fn find(
                 tracing::warn!(%old, %new, "all nodes of the cluster were restarted without their data, which is lost: forming a new cluster");
             }
         } else {
-            node.set_forming(format!(
+            node.health.set_forming(format!(
                 "the cluster is being formed: {} of {voters} nodes have come back without their memory, and none of the others answers",
                 back.len()
             ));

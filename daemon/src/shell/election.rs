@@ -85,7 +85,7 @@ impl Election {
     pub(super) fn on_event(&mut self, event: Event, status: &Status) -> Option<ElectionAction> {
         match event {
             Event::Session(session) => {
-                self.node.set_zookeeper(Self::session_name(session));
+                self.node.health.set_zookeeper(Self::session_name(session));
                 None
             }
             Event::Elected => {
@@ -145,11 +145,13 @@ impl Election {
             // While ZooKeeper is unavailable, no successor could be elected, and a degraded leader is better
             // than none. If this node was re-elected after stepping down, the nodes with more space are not
             // taking over, and each further attempt would cost an election.
-            Notice::Degraded(Degraded::DiskFull) if self.node.stepped_down_within(RESIGN_COOLDOWN) => None,
-            Notice::Degraded(degraded) if self.node.has_zookeeper() => {
+            Notice::Degraded(Degraded::DiskFull) if self.node.health.stepped_down_within(RESIGN_COOLDOWN) => {
+                None
+            }
+            Notice::Degraded(degraded) if self.node.health.has_zookeeper() => {
                 let why = describe(degraded);
                 tracing::warn!("stepping down: {why}");
-                self.node.record_step_down(status.promise, &why);
+                self.node.health.record_step_down(status.promise, &why);
                 self.resign();
                 Some(ElectionAction::StepDown)
             }
@@ -162,7 +164,7 @@ impl Election {
                 None
             }
             Notice::Established { .. } | Notice::Following { .. } => {
-                self.node.clear_degraded();
+                self.node.health.clear_degraded();
                 None
             }
             _ => None,
@@ -174,8 +176,9 @@ impl Election {
     /// resignation failed. Begins a new session if another znode is the lowest and nobody leads.
     pub(super) fn tick(&mut self, status: &Status, now: Timestamp) {
         let heard = status.leader.filter(|_| now.since(status.leader_heard) < INCUMBENT_SILENCE);
-        let incumbent =
-            heard.filter(|&leader| leader != self.node.id).and_then(|leader| self.node.address_of(leader));
+        let incumbent = heard
+            .filter(|&leader| leader != self.node.id)
+            .and_then(|leader| self.node.topology.address_of(leader));
         self.coordinator.set_enrolment(match incumbent {
             _ if status.membership != Membership::Voter || self.declines(status) => EnrolPolicy::NEVER,
             Some(incumbent) => EnrolPolicy::Wait { incumbent, at_most: self.grace },
@@ -205,7 +208,7 @@ impl Election {
     fn is_stuck(&mut self, status: &Status, hears_a_leader: bool, now: Timestamp) -> bool {
         let waits = status.role == NodeRole::Follower
             && status.membership == Membership::Voter
-            && self.node.has_zookeeper()
+            && self.node.health.has_zookeeper()
             && !(hears_a_leader || self.is_lowest || self.declines(status));
         let is_stuck = waits && now.since(self.stuck_since) >= self.coordinator.stretch(self.grace * 2);
         if !waits || is_stuck {
@@ -231,7 +234,7 @@ impl Election {
     /// Leaves the election if `drained`, and otherwise rejoins it. A leader continues until its successor's
     /// epoch fences it, which minimises the time without a leader.
     pub(super) fn drain(&mut self, drained: bool) {
-        self.node.set_drained(drained);
+        self.node.availability.set_drained(drained);
         if drained {
             self.coordinator.set_enrolment(EnrolPolicy::NEVER);
             self.resign();
@@ -248,7 +251,7 @@ impl Election {
     }
 
     fn is_leaving(&self) -> bool {
-        self.handing_over || self.node.is_drained()
+        self.handing_over || self.node.availability.is_drained()
     }
 
     /// Whether this node should not become the leader.
@@ -288,8 +291,9 @@ impl Election {
 
     /// A majority no longer hears `leader`. If this node is the next in line, it deletes the leader's znode.
     fn depose(&mut self, leader: NodeId) {
-        let Some(address) = self.node.address_of(leader) else { return };
-        if self.is_lowest || !self.node.has_zookeeper() || std::mem::replace(&mut self.deposing, true) {
+        let Some(address) = self.node.topology.address_of(leader) else { return };
+        if self.is_lowest || !self.node.health.has_zookeeper() || std::mem::replace(&mut self.deposing, true)
+        {
             return;
         }
         let (node, coordinator, done) = (Arc::clone(&self.node), self.coordinator.clone(), self.done.clone());

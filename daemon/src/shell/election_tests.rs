@@ -99,7 +99,7 @@ async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
     election.is_lowest = false;
     let after = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
     assert!(!election.is_stuck(&follower, false, after(100)), "without a session there is nothing to doubt");
-    election.node.set_zookeeper(CONNECTED);
+    election.node.health.set_zookeeper(CONNECTED);
     assert!(!election.is_stuck(&follower, false, after(103)));
     assert!(
         election.is_stuck(&follower, false, after(104)),

@@ -128,7 +128,7 @@ impl Maintenance {
             applier.submit(Job::Persist);
         }
         self.snapshots.expire();
-        self.node.snapshots.expire();
+        self.node.limits.snapshots.expire();
         self.node.metrics.access(&self.node.state().access());
         self.node.metrics.usage(self.node.state().lease_count(), self.node.state().history_bytes());
         self.node.metrics.cache(self.node.state().cached_bytes(), self.node.state().take_blocking_reads());
@@ -144,7 +144,7 @@ impl Maintenance {
         }
         let (node, log_bytes) = (Arc::clone(&self.node), log.reader().bytes());
         // On a full disk, the next segment must not take the space in which deletes free more.
-        let is_full = self.node.disk_shortage().is_some();
+        let is_full = self.node.health.disk_shortage().is_some();
         log.defer_spare(is_full);
         let (is_log_blocked, log_lacks_space) = (log.is_blocked(), log.lacks_space() && !is_full);
         let status = move |state: &State| {
@@ -223,7 +223,7 @@ impl Maintenance {
     /// the state is durable, the segment can be deleted.
     fn log_damaged(&mut self, damaged: DamagedSegment, log: &mut LogWriter) {
         tracing::error!("the log: {damaged}; it is removed as soon as the state holds its entries durably");
-        self.node.damage_found(DamagedPart::Log, damaged.to_string());
+        self.node.health.damage_found(DamagedPart::Log, damaged.to_string());
         if damaged.is_active {
             log.roll();
         }
@@ -248,7 +248,7 @@ impl Maintenance {
         if damaged.is_some_and(|damaged| log.first_segment() > damaged.sequence) {
             self.damaged = None;
             tracing::info!("the damaged part of the log was removed; it was no longer needed");
-            self.node.damage_repaired(Some(DamagedPart::Log));
+            self.node.health.damage_repaired(Some(DamagedPart::Log));
         }
         Some(base)
     }
@@ -256,12 +256,12 @@ impl Maintenance {
     /// Publishes the result of a free-space check, and logs a change. Returns whether this node's disk counts
     /// as full.
     pub(super) fn on_disk_checked(&mut self, found: Option<Shortage>) -> bool {
-        let before = self.node.disk_shortage();
+        let before = self.node.health.disk_shortage();
         if before.is_none() && found.is_some() {
             self.full_since = Instant::now();
         }
         let own = found.or_else(|| before.filter(|_| self.full_since.elapsed() < MIN_FULL_TIME));
-        self.node.set_disk(own);
+        self.node.health.set_disk(own);
         match own {
             _ if own == before => {}
             Some(shortage) => {

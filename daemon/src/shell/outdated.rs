@@ -97,7 +97,7 @@ pub(super) async fn check(
             sleep(PAUSE).await;
         }
     };
-    node.set_forming(
+    node.health.set_forming(
         "waiting for ZooKeeper or a leader to confirm that the data directory is the latest".to_owned(),
     );
     tokio::select! {
@@ -175,7 +175,7 @@ impl StartCounter {
     async fn wait_for_others(&self, node: &Node, known: u64) -> DirectoryCheck {
         let what = self.describe(known);
         tracing::error!(node = %self.node, "{what}: what it has promised since is lost, so it does not vote");
-        node.set_forming(format!(
+        node.health.set_forming(format!(
             "{what}: it waits for a leader among the other nodes, to be restored. If no majority is left that has more, \
              `kvctl recover` makes a new cluster of all that is left"
         ));
@@ -246,7 +246,7 @@ impl StartCounter {
     /// Continues counting while the node runs. So a copy of the directory that is made now is recognised if
     /// it is put back later.
     fn keep_counting(&self, node: &Node, count: u64) {
-        let (counter, mut leadership) = (self.clone(), node.watch_leadership());
+        let (counter, mut leadership) = (self.clone(), node.topology.watch_leadership());
         let stopping = node.stopping.clone();
         node.tasks.spawn(async move {
             // Until there is a leader, ZooKeeper may have to show the others that this node has a copy. After

@@ -62,7 +62,7 @@ impl Pending {
     /// later answers to them are dropped. New reads are refused before they come here, unless they have no
     /// time for another node.
     pub(super) fn redirect_reads_if_cut_off(&mut self) {
-        let is_cut_off = self.node.is_cut_off();
+        let is_cut_off = self.node.availability.is_cut_off();
         if is_cut_off && !self.redirected {
             let is_read = |waiting: &Waiting| {
                 matches!(waiting, Waiting::Read(..) | Waiting::Scan(..) | Waiting::Barrier(_))
@@ -101,7 +101,7 @@ impl Pending {
                 waiting.respond(not_upgraded(&addresses));
             }
             (Reply::NotLeader { leader }, waiting) => waiting.fail(Failure {
-                leader: leader.and_then(|leader| self.node.address_of(leader)),
+                leader: leader.and_then(|leader| self.node.topology.address_of(leader)),
                 ..failure_of(ErrorCode::NotLeader, "this node no longer leads; nothing was written")
             }),
             (Reply::Failed { code, differing, evidence }, waiting) => {
@@ -145,7 +145,7 @@ impl Pending {
 
     /// The address of a member, or else its identity.
     fn name(&self, node: NodeId) -> String {
-        self.node.address_of(node).unwrap_or_else(|| node.to_string())
+        self.node.topology.address_of(node).unwrap_or_else(|| node.to_string())
     }
 
     /// Says in one line what happened and what to do.

@@ -143,7 +143,7 @@ impl Missing {
 /// Loads the keys of the events, and returns these to the owner in order.
 async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     while !cold.is_empty() {
-        let some = node.prefetch_with(lane, move |state, pin| {
+        let some = node.cold_reader.prefetch_with(lane, move |state, pin| {
             let (mut events, mut expired) = (Vec::with_capacity(cold.len()), 0);
             while let Some(event) = cold.pop_front_if(|_| !pin.is_full()) {
                 match event {

@@ -45,9 +45,9 @@ enum Outcome {
 /// leader that proposed it: the next leader does not know this node then, and never speaks to it.
 pub(super) async fn run(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
     let mut logged = None;
-    while !node.configurations().is_settled(node.id) {
+    while !node.topology.configurations().is_settled(node.id) {
         let outcome = attempt(&node, cluster, &coordinator).await;
-        let is_known = node.configurations().member(node.id).is_some()
+        let is_known = node.topology.configurations().member(node.id).is_some()
             && matches!(outcome, Outcome::Joining | Outcome::Replacing(_));
         if logged.as_ref() != Some(&outcome) && !is_known {
             match &outcome {
@@ -68,7 +68,11 @@ pub(super) async fn run(node: Arc<Node>, cluster: ClusterId, coordinator: Coordi
                 Outcome::Lost(what) => tracing::warn!(%cluster, "{what}"),
             }
         }
-        node.set_lost(if let Outcome::Lost(what) = &outcome { Some(what.clone()) } else { None });
+        node.health.set_recovery_advice(if let Outcome::Lost(what) = &outcome {
+            Some(what.clone())
+        } else {
+            None
+        });
         logged = Some(outcome);
         sleep(PAUSE).await;
     }
@@ -147,7 +151,7 @@ async fn join(node: &Node, members: &Members, via: &str) -> Outcome {
     }
     let new = Member { node: node.id, address: node.address.clone() };
     let Some(known) = here.find(|known| !is_this(&known.member)) else {
-        return match &node.pod {
+        return match &node.settings.pod {
             _ if is_member => Outcome::Joining,
             None => Outcome::NotMember,
             Some(pod) if pod.replicas().is_some_and(|replicas| pod.name().ordinal() < replicas) => {

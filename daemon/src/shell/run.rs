@@ -171,7 +171,7 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
     // The next start connects to this address, to check that no copy of this node runs there.
     quorumkv_connect::prefetch(&node.address);
     if let Some((part, what)) = lost {
-        node.lost(part, what);
+        node.health.data_lost(part, what);
     }
     let (closing, outdated_signal) = (CancellationToken::new(), CancellationToken::new());
     let hub = Arc::new(Hub::new(Arc::clone(&node)));
@@ -215,7 +215,7 @@ async fn run_before_joining<T>(
             done = &mut work => return Some(done),
             () = node.stopping.cancelled() => return None,
             event = election.recv() => match event {
-                Some(coordination::Event::Session(session)) => node.set_zookeeper(Election::session_name(session)),
+                Some(coordination::Event::Session(session)) => node.health.set_zookeeper(Election::session_name(session)),
                 Some(_) => {}
                 None => die("the coordination task has exited"),
             },

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use super::{Hub, lock};
-use crate::shared::Leadership;
+use crate::shared::{Leadership, Service, Unavailable};
 
 /// A node whose state has not been up to date for this long serves no watches.
 const MAX_STALENESS: Duration = Duration::from_secs(5);
@@ -19,13 +19,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Why a node serves no watches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outage {
-    Stopping,
-    Drained,
-    NotMember,
-    Damaged,
-    /// It has had no leader for [`MAX_LEADERLESS`]. Only for clients that require one.
+    Node(Unavailable),
+    /// The node has had no leader for [`MAX_LEADERLESS`]. Only for clients that require one.
     Leaderless,
-    CutOff,
     Stale,
 }
 
@@ -33,11 +29,13 @@ impl Hub {
     /// Why clients have to watch at another node, if they do. This one may have no events for them for long.
     pub(crate) fn refusal(&self) -> Option<&'static str> {
         self.current_outage(false).map(|outage| match outage {
-            Outage::Stopping => "this node is shutting down",
-            Outage::Drained => "this node is drained",
-            Outage::NotMember => "this node is not a member of a cluster",
-            Outage::Damaged => "the state of this node is damaged",
-            Outage::CutOff => {
+            Outage::Node(Unavailable::Stopping) => "this node is shutting down",
+            Outage::Node(Unavailable::Drained) => "this node is drained",
+            Outage::Node(Unavailable::Forming | Unavailable::Outsider) => {
+                "this node is not a member of a cluster"
+            }
+            Outage::Node(Unavailable::Damaged) => "the state of this node is damaged",
+            Outage::Node(Unavailable::CutOff) => {
                 "this node cannot reach a majority of the members, or its disk is stalled or full"
             }
             Outage::Leaderless | Outage::Stale => "this node is not up to date with a leader",
@@ -46,7 +44,7 @@ impl Hub {
 
     /// Whether this node is cut off, or has had no leader for much longer than a takeover lasts.
     pub(crate) fn is_isolated(&self) -> bool {
-        matches!(self.current_outage(true), Some(Outage::Leaderless | Outage::CutOff))
+        matches!(self.current_outage(true), Some(Outage::Leaderless | Outage::Node(Unavailable::CutOff)))
     }
 
     /// Waits until clients have to watch at another node.
@@ -62,10 +60,10 @@ impl Hub {
 
     /// Measures how long the node is without a leader, and wakes those that wait for an outage.
     pub(super) async fn monitor(&self) {
-        let mut leadership = self.node.watch_leadership();
+        let mut leadership = self.node.topology.watch_leadership();
         loop {
-            let has_leader =
-                *leadership.borrow_and_update() != Leadership::Unknown && !self.node.is_cut_off();
+            let has_leader = *leadership.borrow_and_update() != Leadership::Unknown
+                && !self.node.availability.is_cut_off();
             {
                 let mut since = lock(&self.leaderless_since);
                 *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
@@ -82,30 +80,19 @@ impl Hub {
     }
 
     fn current_outage(&self, requires_leader: bool) -> Option<Outage> {
-        let node = &self.node;
         let is_leaderless =
             || lock(&self.leaderless_since).is_some_and(|since| since.elapsed() >= MAX_LEADERLESS);
-        Some(if node.stopping.is_cancelled() {
-            Outage::Stopping
-        } else if node.is_drained() {
-            Outage::Drained
-        } else if node.cluster().is_none() || node.is_outsider() {
-            Outage::NotMember
-        } else if node.is_quarantined() {
-            Outage::Damaged
-        } else if requires_leader && is_leaderless() {
-            Outage::Leaderless
-        } else if node.is_cut_off() {
-            Outage::CutOff
-        } else if self.staleness() > MAX_STALENESS {
-            Outage::Stale
-        } else {
-            return None;
-        })
+        match self.node.availability.check(Service::Full) {
+            Ok(()) | Err(Unavailable::CutOff) if requires_leader && is_leaderless() => {
+                Some(Outage::Leaderless)
+            }
+            Ok(()) => (self.staleness() > MAX_STALENESS).then_some(Outage::Stale),
+            Err(reason) => Some(Outage::Node(reason)),
+        }
     }
 
     /// A node that has never caught up as a follower has no age. That includes a first leader that was deposed.
     fn staleness(&self) -> Duration {
-        self.node.since_caught_up().unwrap_or_else(|| self.node.started.elapsed())
+        self.node.health.since_caught_up().unwrap_or_else(|| self.node.started.elapsed())
     }
 }

@@ -131,7 +131,8 @@ impl Hub {
                 requests.push(request?);
             }
             if requests.iter().any(|(request, _)| matches!(request, WatchRequest::Create { .. })) {
-                let passed = self.node.barrier(Instant::now() + self.node.read_timeout).await;
+                let passed =
+                    self.node.freshness.barrier(Instant::now() + self.node.settings.read_timeout).await;
                 passed.map_err(|failure| StreamEnd::Unavailable(failure.message))?;
             }
             queue.send(Ok(requests)).await.map_err(|_| ConnectionError::Closed)?;

@@ -38,12 +38,12 @@ pub(super) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
     let content = html! {
         div.bar {
             div.row { h1 { "Cluster" } span #health .badge.(tone) role="status" { (health) } }
-            @if let Some(cluster) = node.cluster() { span.quiet.mono { (cluster) } }
+            @if let Some(cluster) = node.topology.cluster() { span.quiet.mono { (cluster) } }
         }
         dl.stats {
             (stat("Nodes ready", &format!("{ready} of {all}")))
             (stat("Epoch", &leader.map_or_else(|| "–".to_owned(), |leader| grouped(leader.epoch.counter()))))
-            (stat("Committed version", &grouped(leader.map_or(node.committed(), |leader| leader.committed))))
+            (stat("Committed version", &grouped(leader.map_or(node.freshness.committed(), |leader| leader.committed))))
             (stat("Writes per second", &grouped(now.commits)))
             (stat("Reads per second", &grouped(now.reads)))
             (stat("ZooKeeper", if survey.election.is_some() { "connected" } else { "no answer" }))

@@ -43,7 +43,7 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
     };
     // The sampled voters may be ahead of this node, and know of a revocation.
     if visitor.session().has_stored_rights() {
-        visitor.node().refresh_access().await?;
+        visitor.node().users.refresh_access().await?;
     }
     visitor.session().check("get", &Requirement::Key(Right::Read, &key))?;
     let voters = voters(&visitor, &evidence);
@@ -71,7 +71,7 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
 }
 
 fn voters<'a>(visitor: &Visitor, evidence: &'a Evidence) -> Vec<Voter<'a>> {
-    let mut members = visitor.node().configurations().latest.voters.clone();
+    let mut members = visitor.node().topology.configurations().latest.voters.clone();
     for witness in &evidence.witnesses {
         if members.iter().all(|member| member.node != witness.node) {
             members.push(Member { node: witness.node, address: witness.node.to_string() });

@@ -37,7 +37,7 @@ impl ClientConnection {
     async fn whoami(&self, reply: ReplyTo, events: &mut Vec<Event>) {
         if self.session.has_stored_rights() {
             self.send_events(events).await;
-            if let Err(failure) = self.clients.node.refresh_access().await {
+            if let Err(failure) = self.clients.node.users.refresh_access().await {
                 return reply.send(Response::Failed(failure));
             }
         }
@@ -59,7 +59,7 @@ impl ClientConnection {
         let access = node.state().access();
         SecurityStatus {
             tls: mode(node.security.tls()),
-            login: mode(node.login_mode()),
+            login: mode(node.users.login_mode()),
             plain_connections: statistics.plain_connections,
             anonymous_connections: statistics.anonymous_connections,
             certificate_expiry: expiry.map(|since_epoch| since_epoch.as_secs()),
@@ -70,7 +70,9 @@ impl ClientConnection {
 
     /// Whether this client may stop the node. A user has shown its right to operate, so its address is irrelevant.
     fn may_stop(&self) -> bool {
-        self.session.name().is_some() || self.clients.node.allow_remote_kill || self.origin.is_this_machine()
+        self.session.name().is_some()
+            || self.clients.node.settings.allow_remote_kill
+            || self.origin.is_this_machine()
     }
 
     fn stop(&self, at_once: bool, reply: ReplyTo) {
@@ -92,7 +94,7 @@ impl ClientConnection {
         if !self.may_stop() {
             return reply.fail(ErrorCode::NotPermitted, REMOTE_STOP_REFUSED);
         }
-        if !undo && node.configurations().latest.voters.len() < 2 {
+        if !undo && node.topology.configurations().latest.voters.len() < 2 {
             return reply
                 .fail(ErrorCode::NotPermitted, "this node is the only voter: no other node could serve");
         }

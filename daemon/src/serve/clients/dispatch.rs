@@ -12,7 +12,7 @@ use crate::metrics::Kind;
 use crate::serve::forwarder::MIN_REDIRECT_TIME;
 use crate::serve::operation::Operation;
 use crate::shared::replies::{Audit, ReplyTo, SHUTTING_DOWN, failure_of};
-use crate::shared::{Arrival, Event, LeaderCall};
+use crate::shared::{Arrival, Event, LeaderCall, Service, Unavailable};
 
 impl ClientConnection {
     /// Dispatches a request that was received at `now`. Requests for the owner are added to `events`.
@@ -52,7 +52,7 @@ impl ClientConnection {
         {
             return reply.send(Response::Failed(refusal));
         }
-        let read_deadline = now + timeout.min(self.clients.node.read_timeout);
+        let read_deadline = now + timeout.min(self.clients.node.settings.read_timeout);
         match operation {
             Operation::Leader(operation) => {
                 let arrival = if self.forwarded { Arrival::Forwarded } else { Arrival::Direct };
@@ -74,22 +74,21 @@ impl ClientConnection {
     /// Refuses a request that this node cannot serve now.
     fn admit(&self, needs: Needs, timeout: Duration) -> Result<(), Failure> {
         let node = &self.clients.node;
-        let is_local = needs == Needs::Nobody;
-        let (code, message) = if node.cluster().is_none() && !is_local {
-            (ErrorCode::NotReady, node.remarks())
-        } else if node.stopping.is_cancelled() {
-            (ErrorCode::ShuttingDown, SHUTTING_DOWN.to_owned())
-        } else if node.is_drained() && !self.forwarded {
-            (ErrorCode::ShuttingDown, "this node is drained: try another node".to_owned())
-        } else if node.is_outsider() && !is_local {
-            (ErrorCode::NotMember, node.remarks())
-        } else if node.is_quarantined() && is_local {
-            (ErrorCode::NotReady, node.remarks())
-        } else if node.is_cut_off() && timeout > MIN_REDIRECT_TIME && !self.forwarded && !is_local {
-            (ErrorCode::NotReady, CUT_OFF.to_owned())
-        } else {
-            return Ok(());
+        let service = match needs {
+            Needs::Nobody => Service::LocalRead,
+            Needs::Leader | Needs::Majority if self.forwarded => Service::Forwarded,
+            Needs::Leader | Needs::Majority => {
+                Service::ClusterRequest { can_redirect: timeout > MIN_REDIRECT_TIME }
+            }
         };
-        Err(failure_of(code, message))
+        node.availability.check(service).map_err(|reason| match reason {
+            Unavailable::Stopping => failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN),
+            Unavailable::Drained => {
+                failure_of(ErrorCode::ShuttingDown, "this node is drained: try another node")
+            }
+            Unavailable::Forming | Unavailable::Damaged => failure_of(ErrorCode::NotReady, node.remarks()),
+            Unavailable::Outsider => failure_of(ErrorCode::NotMember, node.remarks()),
+            Unavailable::CutOff => failure_of(ErrorCode::NotReady, CUT_OFF),
+        })
     }
 }

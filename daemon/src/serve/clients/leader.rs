@@ -23,7 +23,7 @@ impl ClientConnection {
         if let Some(action) = self.audited_action(&call.operation) {
             call.reply = call.reply.audited(Audit::Change(action));
         }
-        match self.clients.node.leadership() {
+        match self.clients.node.topology.leadership() {
             Leadership::Leading => events.push(Event::Call(call)),
             leadership if self.forwarded || self.is_unforwardable(&call.operation) => {
                 call.reply.send(Response::Failed(Failure {

@@ -61,7 +61,7 @@ impl ClientConnection {
             return Err(refusal);
         }
         self.send_events(events).await;
-        self.clients.node.refresh_access().await?;
+        self.clients.node.users.refresh_access().await?;
         self.authorize(request)
     }
 
@@ -73,7 +73,7 @@ impl ClientConnection {
             matches!(request, AnyRequest::Base(Request::Members | Request::Change { .. }))
                 && node.security.tls() == Mode::Off
         };
-        node.may_miss_auth_enabled()
+        node.users.may_miss_auth_enabled()
             && matches!(self.session.principal(), Principal::Anonymous)
             && request.needs() != Needs::Nobody
             && !is_for_rejoining()
@@ -105,7 +105,7 @@ impl ClientConnection {
     /// narrow that.
     fn permit_forwarded(&self, request: &AnyRequest) -> Result<(), Failure> {
         let is_proven = mutant!(UnprovenForwarderBelieved => true, else matches!(self.session.principal(), Principal::Node));
-        if is_proven || self.clients.node.believes_all_forwarders {
+        if is_proven || self.clients.node.settings.trusts_forwarders {
             return Ok(());
         }
         Rights::anonymous().check(request).map(drop).map_err(not_permitted)

@@ -39,10 +39,12 @@ impl ClientConnection {
         }
         let (tasks, node, session) = (&node.tasks, Arc::clone(node), self.session.clone());
         tasks.spawn(async move {
-            match node.prefetch(key.clone(), Need::Value, deadline).await {
+            match node.cold_reader.prefetch(key.clone(), Need::Value, deadline).await {
                 Err(failure) => reply.send(Response::Failed(failure)),
                 // Damage may have been found in the state meanwhile.
-                Ok(_) if node.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+                Ok(_) if node.availability.is_quarantined() => {
+                    reply.fail(ErrorCode::NotReady, node.remarks());
+                }
                 Ok(_row) => get_local(&node, &session, &key, reply),
             }
         });
@@ -89,7 +91,7 @@ impl ClientConnection {
 }
 
 fn get_local(node: &Node, session: &Session, key: &Bytes, reply: ReplyTo) {
-    let age = node.age();
+    let age = node.freshness.age();
     let record = match node.state().get(key) {
         Ok(record) => record,
         Err(error) => return fail_unreadable(node, &error, node.state().database(), reply),

@@ -98,7 +98,7 @@ struct Pending {
 
 /// Forwards the requests in `queue` until the node exits.
 pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
-    let leadership = node.watch_leadership();
+    let leadership = node.topology.watch_leadership();
     let mut pending = Pending {
         node,
         queue,
@@ -137,7 +137,8 @@ impl Pending {
     /// one has to be retried.
     async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
         let started = *self.lost.get_or_insert_with(Instant::now);
-        let hello = Hello::new(self.node.cluster(), Role::Forwarder { node: self.node.id }).in_all_versions();
+        let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id })
+            .in_all_versions();
         let dialer = self.node.dialer.clone();
         let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
@@ -315,8 +316,11 @@ impl Pending {
         // Without a leader, a client that keeps cancelling its requests would fill the memory with them.
         self.forwards.retain(|_, forward| !forward.is_abandoned());
         let now = Instant::now();
-        let lost =
-            if self.node.is_cut_off() { Some(LEADER_TIMEOUT) } else { self.lost.map(|since| now - since) };
+        let lost = if self.node.availability.is_cut_off() {
+            Some(LEADER_TIMEOUT)
+        } else {
+            self.lost.map(|since| now - since)
+        };
         let is_over = |forward: &Forward| {
             forward.deadline() <= now || lost.is_some_and(|lost| forward.should_redirect(now, lost))
         };

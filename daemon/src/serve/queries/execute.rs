@@ -35,7 +35,7 @@ impl Read {
         }
         let view = &match self.point() {
             ReadPoint::Snapshot(number) => Arc::unwrap_or_clone(
-                node.snapshots.get(number, reply.user()).ok_or(ReadFailure::SnapshotGone)?,
+                node.limits.snapshots.get(number, reply.user()).ok_or(ReadFailure::SnapshotGone)?,
             ),
             ReadPoint::At(version) => node.state().reader().at(version)?,
             _ => node.state().reader(),
@@ -101,7 +101,7 @@ fn get(node: &Node, key: &Bytes, projection: Projection) -> Result<TransactionRe
 
 /// One page. Without history, the view is kept for the next.
 fn range(keys: &Interruptible, request: &RangeRequest) -> Result<RangePage, ReadFailure> {
-    let (view, snapshots, mut budget) = (keys.view, &keys.node.snapshots, ResponseBudget::PAGE);
+    let (view, snapshots, mut budget) = (keys.view, &keys.node.limits.snapshots, ResponseBudget::PAGE);
     let result = read_range(keys, &request.span, request.options, &mut budget)?;
     let has_reached_limit = result.count == u64::from(request.options.limit);
     let is_continued = result.more && (request.continues || !has_reached_limit);

@@ -23,7 +23,8 @@ pub(super) fn access(
     user: Option<&str>,
 ) -> Result<AccessRows, ReadFailure> {
     let rows = view.access()?.exported_rows();
-    let keep = || node.snapshots.keep(Arc::new(view.clone()), user).ok_or(ReadFailure::TooManySnapshots);
+    let keep =
+        || node.limits.snapshots.keep(Arc::new(view.clone()), user).ok_or(ReadFailure::TooManySnapshots);
     Ok(AccessRows { at: view.version(), rows, snapshot: is_kept.then(keep).transpose()? })
 }
 
@@ -38,10 +39,13 @@ pub(super) fn export(
     let mut page = page(view, &request.prefix, request.cursor.as_ref().unwrap_or(&start))?;
     match (&request.cursor, &mut page.next) {
         (None, Some(next)) => {
-            next.snapshot =
-                node.snapshots.keep(Arc::new(view.clone()), user).ok_or(ReadFailure::TooManySnapshots)?;
+            next.snapshot = node
+                .limits
+                .snapshots
+                .keep(Arc::new(view.clone()), user)
+                .ok_or(ReadFailure::TooManySnapshots)?;
         }
-        (Some(cursor), None) => node.snapshots.finish(cursor.snapshot),
+        (Some(cursor), None) => node.limits.snapshots.finish(cursor.snapshot),
         (None, None) | (Some(_), Some(_)) => {}
     }
     Ok(page)

@@ -83,7 +83,7 @@ impl Read {
         self.is_inline(node)
             && match self.point() {
                 ReadPoint::Local | ReadPoint::Snapshot(_) => true,
-                ReadPoint::Since(version) | ReadPoint::At(version) => node.has_applied(version),
+                ReadPoint::Since(version) | ReadPoint::At(version) => node.freshness.has_applied(version),
                 _ => false,
             }
     }
@@ -99,15 +99,16 @@ impl Read {
                 return self.answer(&node, deadline, reply);
             }
             if let Some((key, projection)) = self.single_key() {
-                return match node.prefetch(key.clone(), projection.into(), deadline).await {
+                return match node.cold_reader.prefetch(key.clone(), projection.into(), deadline).await {
                     Ok(_row) => self.answer(&node, deadline, reply),
                     Err(failure) => reply.send(Response::Failed(failure)),
                 };
             }
             if self.is_short() {
                 let reader = Arc::clone(&node);
-                let answer =
-                    node.prefetch_with(Lane::Clients, move |_, _| self.answer(&reader, deadline, reply));
+                let answer = node
+                    .cold_reader
+                    .prefetch_with(Lane::Clients, move |_, _| self.answer(&reader, deadline, reply));
                 return drop(answer.await);
             }
             match blocking_slot(&node, deadline).await {
@@ -125,7 +126,7 @@ impl Read {
         let mut database = node.state().database();
         match self.execute(node, (deadline, &reply), &mut database) {
             // Damage may have been found in the state after the read was accepted.
-            _ if node.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+            _ if node.availability.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
             Ok(response) => reply.send(response),
             Err(ReadFailure::Rejected(reason)) => reply.send(ExtensionResponse::from(reason)),
             Err(ReadFailure::Unreadable(error)) => reply.send(unreadable(node, &error, database)),
@@ -139,12 +140,12 @@ impl Read {
 
     async fn await_freshness(&self, node: &Node, deadline: Instant) -> Result<(), Failure> {
         match self.point() {
-            _ if node.is_quarantined() => Err(failure_of(ErrorCode::NotReady, node.remarks())),
+            _ if node.availability.is_quarantined() => Err(failure_of(ErrorCode::NotReady, node.remarks())),
             ReadPoint::Local | ReadPoint::Snapshot(_) => Ok(()),
-            ReadPoint::Since(version) => node.await_applied(version, deadline).await,
-            ReadPoint::At(version) if node.has_applied(version) => Ok(()),
+            ReadPoint::Since(version) => node.freshness.await_applied(version, deadline).await,
+            ReadPoint::At(version) if node.freshness.has_applied(version) => Ok(()),
             // Only a barrier tells a version in the future from one that this node has yet to apply.
-            _ => node.barrier(deadline).await,
+            _ => node.freshness.barrier(deadline).await,
         }
     }
 
@@ -204,7 +205,7 @@ fn are_few_keys<'a>(spans: impl Iterator<Item = &'a Span>) -> bool {
 
 /// Waits for one of the node's slots for reads on blocking threads.
 pub(crate) async fn blocking_slot(node: &Node, deadline: Instant) -> Result<OwnedSemaphorePermit, Failure> {
-    let slot = timeout_at(deadline.into(), Arc::clone(&node.blocking_reads).acquire_owned());
+    let slot = timeout_at(deadline.into(), Arc::clone(&node.limits.blocking_reads).acquire_owned());
     match node.stopping.run_until_cancelled(slot).await {
         Some(Ok(slot)) => Ok(slot.expect("the semaphore is never closed")),
         Some(Err(_)) => Err(failure_of(

@@ -46,10 +46,11 @@ impl Replay {
     pub(crate) fn start(mut self, node: &Arc<Node>, result: CommandResult, reply: ReplyTo) {
         // The other half of the time is for the response, and for another node if this one lags.
         let now = Instant::now();
-        self.deadline = now + (self.deadline.saturating_duration_since(now) / 2).min(node.read_timeout);
+        self.deadline =
+            now + (self.deadline.saturating_duration_since(now) / 2).min(node.settings.read_timeout);
         let (tasks, node) = (&node.tasks, Arc::clone(node));
         tasks.spawn(async move {
-            let applied = node.await_applied(result.version, self.deadline).await.ok();
+            let applied = node.freshness.await_applied(result.version, self.deadline).await.ok();
             // The view keeps the replaced rows from being removed while the read waits for a thread.
             let Some(before) = applied.and_then(|()| node.state().reader().before(result.version).ok())
             else {
@@ -61,7 +62,7 @@ impl Replay {
             if self.is_short(result.path) {
                 let reader = Arc::clone(&node);
                 let answer = move |_: &_, _: &mut _| self.answer(&reader, &before, result, reply);
-                return drop(node.prefetch_with(Lane::Clients, answer).await);
+                return drop(node.cold_reader.prefetch_with(Lane::Clients, answer).await);
             }
             let Ok(slot) = blocking_slot(&node, self.deadline).await else {
                 return lose_reads(&node, result, reply);
@@ -89,7 +90,7 @@ impl Replay {
     fn answer(&self, node: &Node, before: &View, result: CommandResult, reply: ReplyTo) {
         let keys = Interruptible { view: before, node, deadline: self.deadline, reply: &reply };
         match replay_gets(&self.transaction, result.path, result.version, &keys) {
-            Ok(reads) if !node.is_quarantined() && self.is_permitted(&reply) => {
+            Ok(reads) if !node.availability.is_quarantined() && self.is_permitted(&reply) => {
                 return reply.send(ExtensionResponse::Executed(CommandResult {
                     reads,
                     reads_lost: false,

@@ -14,11 +14,13 @@ use quorumkv_protocol::access::{AccessTable, Identity, Proof};
 use quorumkv_protocol::client::Failure;
 use quorumkv_replica::Status;
 use quorumkv_secure::scram::{Hash, Verifier};
-use quorumkv_secure::{Caller, Mode};
+use quorumkv_secure::{Caller, Mode, Security};
+use quorumkv_state::State;
 use tokio::time::timeout_at;
 
-use super::Node;
 use super::replies::failure_of;
+use super::{Availability, Freshness};
+use crate::config::Config;
 
 /// How long a login or a refusal waits for the latest users and roles. It is well below the time for a handshake.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,9 +52,15 @@ pub(crate) struct Credential {
     pub(crate) principal: Principal,
 }
 
-/// Whether the applied users and roles may be used.
-#[derive(Debug, Default)]
-pub(super) struct AccessReadiness {
+/// The users and roles that a node knows, and whether they are current enough to be used.
+#[derive(Debug)]
+pub(crate) struct Users {
+    state: State,
+    security: Security,
+    availability: Arc<Availability>,
+    freshness: Arc<Freshness>,
+    /// Whether the node has TLS, logins or etcd's port. One without any keeps serving as it did before users existed.
+    follows_auth_enabled: bool,
     /// Whether the state has been up to date since the start. Until then, it may be empty, or lack revocations
     /// that it had applied in memory before a crash.
     has_caught_up: AtomicBool,
@@ -73,19 +81,38 @@ impl Principal {
     }
 }
 
-impl AccessReadiness {
+impl Users {
+    pub(super) fn new(
+        config: &Config,
+        state: State,
+        availability: Arc<Availability>,
+        freshness: Arc<Freshness>,
+    ) -> Self {
+        let security = config.common.security.clone();
+        Self {
+            follows_auth_enabled: config.etcd.is_some()
+                || security.tls() != Mode::Off
+                || security.login() != Mode::Off,
+            state,
+            security,
+            availability,
+            freshness,
+            has_caught_up: AtomicBool::new(false),
+            is_restoring: AtomicBool::new(false),
+        }
+    }
+
+    /// Follows the replica's status.
     pub(super) fn publish(&self, status: &Status) {
         self.is_restoring.store(status.restoring, Ordering::Relaxed);
         if status.fresh.is_some() && status.applied >= status.committed {
             self.has_caught_up.store(true, Ordering::Release);
         }
     }
-}
 
-impl Node {
     /// `--login`, unless logins were made mandatory through etcd's API.
     pub(crate) fn login_mode(&self) -> Mode {
-        if self.state().is_auth_enabled() { Mode::Require } else { self.security.login() }
+        if self.state.is_auth_enabled() { Mode::Require } else { self.security.login() }
     }
 
     /// Whether a client may connect without a login. If only etcd's API has made logins mandatory, and nodes have no
@@ -97,18 +124,18 @@ impl Node {
 
     /// The applied users and roles. A node that cannot know them fails with `not_ready`, and never has none.
     pub(crate) fn access(&self) -> Result<Arc<AccessTable>, Failure> {
-        if self.knows_users() { Ok(self.state().access()) } else { Err(users_unknown()) }
+        if self.knows_users() { Ok(self.state.access()) } else { Err(users_unknown()) }
     }
 
     /// As [`access`](Self::access), with every change that was acknowledged before this call. Only a node that is
     /// cut off from the majority returns its last known table, so that it can still serve local reads.
     pub(crate) async fn refresh_access(&self) -> Result<Arc<AccessTable>, Failure> {
-        if self.cluster().is_some() && !self.is_cut_off() {
+        if self.availability.has_joined() && !self.availability.is_cut_off() {
             let deadline = Instant::now() + REFRESH_TIMEOUT;
             // The owner's queue may be full, so the replica's deadline is not enough.
-            match timeout_at(deadline.into(), self.barrier(deadline)).await {
-                Ok(Ok(())) => self.access_readiness.has_caught_up.store(true, Ordering::Release),
-                Ok(Err(_)) | Err(_) if self.is_cut_off() => {}
+            match timeout_at(deadline.into(), self.freshness.barrier(deadline)).await {
+                Ok(Ok(())) => self.has_caught_up.store(true, Ordering::Release),
+                Ok(Err(_)) | Err(_) if self.availability.is_cut_off() => {}
                 Ok(Err(_)) | Err(_) => return Err(users_unknown()),
             }
         }
@@ -122,7 +149,7 @@ impl Node {
         let file = self.security.users();
         let (in_file, is_from_file) = (file.verifier(name, Hash::Sha256).cloned(), file.contains(name));
         let (table, stored) = if self.security.is_admin(name) {
-            (self.state().access(), mutant!(StoredPasswordOfAdmin => true, else false))
+            (self.state.access(), mutant!(StoredPasswordOfAdmin => true, else false))
         } else {
             (self.refresh_access().await?, true)
         };
@@ -139,7 +166,7 @@ impl Node {
         match caller.user() {
             _ if caller.is_node() => Principal::Node,
             Some(name) if self.login_mode() != Mode::Off => {
-                Principal::user(self.state().access().identity(name), Proof::Certificate)
+                Principal::user(self.state.access().identity(name), Proof::Certificate)
             }
             _ => Principal::Anonymous,
         }
@@ -148,16 +175,15 @@ impl Node {
     /// Whether this node may have missed that logins were made mandatory through etcd's API. An outsider serves
     /// nothing anyway.
     pub(crate) fn may_miss_auth_enabled(&self) -> bool {
-        self.follows_auth_enabled && !self.knows_users() && !self.is_outsider()
+        self.follows_auth_enabled && !self.knows_users() && !self.availability.is_outsider()
     }
 
     fn knows_users(&self) -> bool {
-        let AccessReadiness { has_caught_up, is_restoring } = &self.access_readiness;
         mutant!(EmptyStateHasNoUsers => return true);
-        has_caught_up.load(Ordering::Acquire)
-            && !is_restoring.load(Ordering::Relaxed)
-            && !self.is_quarantined()
-            && !self.is_outsider()
+        self.has_caught_up.load(Ordering::Acquire)
+            && !self.is_restoring.load(Ordering::Relaxed)
+            && !self.availability.is_quarantined()
+            && !self.availability.is_outsider()
     }
 }
 

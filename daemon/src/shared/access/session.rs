@@ -130,7 +130,7 @@ impl Session {
 
     /// Its current rights.
     pub(crate) fn rights(&self) -> Result<Arc<Rights>, Failure> {
-        if self.has_stored_rights() && !self.shared.node.knows_users() {
+        if self.has_stored_rights() && !self.shared.node.users.knows_users() {
             return Err(users_unknown());
         }
         self.with_rights(|rights| Ok(Arc::clone(rights)))
@@ -165,7 +165,7 @@ impl Session {
     /// A number that changes whenever its own rights do.
     pub(crate) fn generation(&self) -> u64 {
         match self.principal() {
-            Principal::Anonymous => u64::from(self.shared.node.login_mode() == Mode::Require),
+            Principal::Anonymous => u64::from(self.shared.node.users.login_mode() == Mode::Require),
             Principal::Node | Principal::User(_) => self.standing().map_or(0, |standing| standing.generation),
         }
     }
@@ -212,14 +212,14 @@ impl Session {
     fn with_rights<T>(&self, decide: impl FnOnce(&Arc<Rights>) -> Result<T, Denial>) -> Result<T, Failure> {
         let node = &self.shared.node;
         match (self.principal(), self.standing()) {
-            (Principal::Anonymous, _) if node.login_mode() == Mode::Require => {
-                let rights = node.admits_anonymous().then(|| decide(&NODE).ok()).flatten();
+            (Principal::Anonymous, _) if node.users.login_mode() == Mode::Require => {
+                let rights = node.users.admits_anonymous().then(|| decide(&NODE).ok()).flatten();
                 return rights.ok_or_else(|| failure_of(ErrorCode::NotPermitted, LOGIN_REQUIRED));
             }
             (Principal::Anonymous, _) => decide(&ANONYMOUS),
             (Principal::Node, _) => decide(mutant!(NodeMayReadKeys => &ANONYMOUS, else &NODE)),
             (Principal::User(_), Some(standing)) => match &standing.rights {
-                Ok(rights) if standing.is_admin || node.knows_users() => decide(rights),
+                Ok(rights) if standing.is_admin || node.users.knows_users() => decide(rights),
                 // What any login may do, such as asking why this node is not ready, needs no state.
                 Ok(_) => return decide(&NONE).map_err(|_| users_unknown()),
                 Err(denial) => Err(*denial),

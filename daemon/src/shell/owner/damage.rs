@@ -13,7 +13,7 @@ impl Owner {
         if database != self.node.state().database() {
             return;
         }
-        if self.node.damage_noticed(DamagedPart::State, what) {
+        if self.node.health.damage_noticed(DamagedPart::State, what) {
             tracing::error!("the state is damaged: {what}");
         }
         self.step_replica(Input::StateDamaged);
@@ -23,10 +23,10 @@ impl Owner {
     pub(super) fn on_damage_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::Damaged(damage) => {
-                self.node.damage_noticed(DamagedPart::State, describe(*damage));
+                self.node.health.damage_noticed(DamagedPart::State, describe(*damage));
                 // Replicas must not continue with copies of the damaged state.
                 self.snapshots.close_all();
-                self.node.snapshots.close_all();
+                self.node.limits.snapshots.close_all();
                 if self.replica.status().damaged {
                     let state = self.node.state().clone();
                     let database = state.database();
@@ -37,9 +37,9 @@ impl Owner {
                     });
                 }
             }
-            Notice::Repaired { .. } => self.node.damage_repaired(Some(DamagedPart::State)),
+            Notice::Repaired { .. } => self.node.health.damage_repaired(Some(DamagedPart::State)),
             Notice::Undecided { groups, version } => {
-                let name = |node| self.node.address_of(node).unwrap_or_else(|| node.to_string());
+                let name = |node| self.node.topology.address_of(node).unwrap_or_else(|| node.to_string());
                 let group =
                     |nodes: &Vec<_>| nodes.iter().map(|&node| name(node)).collect::<Vec<_>>().join(", ");
                 let groups: Vec<String> = groups.iter().map(group).collect();
@@ -47,7 +47,7 @@ impl Owner {
                     "the states of {} differ after version {version}, and no majority agrees",
                     groups.join(" and ")
                 );
-                self.node.set_undecided(what);
+                self.node.health.set_undecided(what);
             }
             _ => {}
         }

@@ -37,7 +37,7 @@ impl Owner {
             Event::Peer(PeerEvent::Up(node)) if !self.links.contains(node) => return,
             Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
             Event::Peer(PeerEvent::Protocol { node, protocol }) => {
-                self.node.set_peer_protocol(node, protocol);
+                self.node.topology.set_peer_protocol(node, protocol);
                 Input::PeerProtocol { node, protocol }
             }
             Event::Peer(PeerEvent::Heard(node)) => Input::PeerHeard(node),
@@ -97,7 +97,11 @@ impl Owner {
                     None => reply.send(Response::Failed(Failure {
                         code: ErrorCode::NotLeader,
                         message: "this node is not the leader".to_owned(),
-                        leader: self.replica.status().leader.and_then(|leader| self.node.address_of(leader)),
+                        leader: self
+                            .replica
+                            .status()
+                            .leader
+                            .and_then(|leader| self.node.topology.address_of(leader)),
                         evidence: None,
                     })),
                 }
@@ -152,7 +156,7 @@ impl Owner {
                 let is_full = self.maintenance.on_disk_checked(shortage);
                 self.step_replica(Input::DiskFull(is_full));
                 let leads = self.replica.status().role == NodeRole::Leader;
-                return self.node.set_refuses_growth(leads && self.replica.refuses_growth());
+                return self.node.health.set_refuses_growth(leads && self.replica.refuses_growth());
             }
         };
         self.step_replica(input);
@@ -170,7 +174,7 @@ impl Owner {
     pub(super) fn on_election(&mut self, event: coordination::Event) {
         let status = self.replica.status();
         if event == coordination::Event::Elected
-            && !self.node.is_drained()
+            && !self.node.availability.is_drained()
             && status.role == NodeRole::Follower
         {
             self.takeover.elected(status.leader_heard, self.now());

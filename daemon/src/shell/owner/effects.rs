@@ -63,7 +63,7 @@ impl Owner {
             self.on_damage_notice(&notice);
             self.report(&notice);
             if let Some(takeover) = self.takeover.on_notice(&notice, status.leader_heard, self.now()) {
-                self.node.set_takeover(takeover);
+                self.node.health.set_takeover(takeover);
             }
             actions.extend(self.election.on_notice(&notice, status));
         }

@@ -262,7 +262,7 @@ impl Owner {
         self.pending.redirect_reads_if_cut_off();
         self.report_settings();
         if let Some(at) = self.replica.confirmed_at() {
-            self.node.confirm_state(self.origin + at.since(Timestamp::ZERO));
+            self.node.freshness.confirm_state(self.origin + at.since(Timestamp::ZERO));
         }
         self.follow_stateful_set();
         self.maintenance.tick(&self.replica.status(), &mut self.log, &self.applier);

@@ -33,9 +33,9 @@ impl Owner {
 
     /// Reports a notice of the replica in the log and in the metrics.
     pub(super) fn report(&self, notice: &Notice) {
-        let name = |node: NodeId| self.node.address_of(node).unwrap_or_else(|| node.to_string());
+        let name = |node: NodeId| self.node.topology.address_of(node).unwrap_or_else(|| node.to_string());
         self.node.metrics.notice(notice);
-        self.node.record_milestone(notice);
+        self.node.timeline.record_notice(&self.node, notice);
         match notice {
             Notice::Promised { epoch } => tracing::info!(%epoch, "promised to follow"),
             Notice::Following { epoch } => {

@@ -15,12 +15,14 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 impl Owner {
     pub(super) fn follow_stateful_set(&mut self) {
-        let Some(pod) = &self.node.pod else { return };
+        let Some(pod) = &self.node.settings.pod else { return };
         let (status, members) = (self.replica.status(), self.replica.configuration());
         pod.report(&status, members);
         // A sole voter is its own successor, which also takes ZooKeeper.
         let is_alone = members.voters.len() == 1;
-        pod.set_needs_successor(status.role == NodeRole::Leader && !(is_alone && self.node.has_zookeeper()));
+        pod.set_needs_successor(
+            status.role == NodeRole::Leader && !(is_alone && self.node.health.has_zookeeper()),
+        );
         self.election.hand_over(pod.awaits_successor() && !is_alone);
         if status.role != NodeRole::Leader || self.scaled.elapsed() < INTERVAL {
             return;

@@ -20,7 +20,7 @@ impl Start {
     /// SIGTERM and SIGINT stop the node gracefully. A second signal terminates it immediately.
     pub(super) fn stop_on(&self, mut signals: StopSignals) {
         let (stopping, closing) = (self.node.stopping.clone(), self.closing.clone());
-        let pod = self.node.pod.clone();
+        let pod = self.node.settings.pod.clone();
         self.node.tasks.spawn(async move {
             let Some(name) = closing.run_until_cancelled(signals.next()).await else { return };
             tracing::info!("received {name}");
@@ -58,7 +58,7 @@ impl Start {
         }
         listen(listeners.native, clients, self.config.common.max_connections, self.closing.clone());
         self.until_closing(Arc::clone(&self.hub).run());
-        if let Some(pod) = node.pod.clone() {
+        if let Some(pod) = node.settings.pod.clone() {
             self.until_closing(pod.follow());
         }
         self.until_closing(run_forwarder(Arc::clone(node), forwards));
@@ -76,14 +76,14 @@ impl Start {
             Arc::clone(node),
             url,
             coordinator.clone(),
-            node.client_urls.clone(),
+            node.topology.client_urls.clone(),
         ));
         let url = self.console.as_ref().map(|console| console.url().to_owned());
         self.until_closing(client_urls::keep(
             Arc::clone(node),
             url,
             coordinator.of_consoles(),
-            node.console_urls.clone(),
+            node.topology.console_urls.clone(),
         ));
         if let Some(console) = &self.console {
             self.until_closing(Arc::clone(console).lend(coordinator.clone()));

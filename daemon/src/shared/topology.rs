@@ -1,0 +1,201 @@
+//! The cluster as a node knows it: its identity, its leader, and the addresses and releases of its members.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use quorumkv_node::AddressBook;
+use quorumkv_protocol::client::NodeRole;
+use quorumkv_protocol::hello::{TRANSACTIONS, VERSIONS};
+use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::{ClusterId, Epoch, NodeId};
+use quorumkv_replica::Status;
+use tokio::sync::watch;
+
+/// What a node knows about its cluster.
+#[derive(Debug)]
+pub(crate) struct Topology {
+    cluster: OnceLock<ClusterId>,
+    configurations: RwLock<Arc<Configurations>>,
+    majority: AtomicUsize,
+    leadership: watch::Sender<Leadership>,
+    /// The nodes whose last link showed an older release, with their protocol versions (docs/design/upgrades.md).
+    older_peers: RwLock<BTreeMap<NodeId, u16>>,
+    /// The addresses of the other members.
+    pub(crate) address_book: Arc<AddressBook>,
+    /// The URLs at which nodes serve etcd's API; `None` until ZooKeeper has listed them.
+    pub(crate) client_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
+    /// The same for their consoles.
+    pub(crate) console_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
+}
+
+/// The current leader, as this node knows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Leadership {
+    /// This node knows no leader.
+    Unknown,
+    /// This node.
+    Leading,
+    /// Another node.
+    Following {
+        /// The epoch of the leader. A node that leads again with a new epoch counts as another leader.
+        epoch: Epoch,
+        /// The address of the leader.
+        address: String,
+    },
+}
+
+impl Leadership {
+    /// The address of the leader, if it is another node.
+    pub(crate) fn address(&self) -> Option<&str> {
+        match self {
+            Self::Following { address, .. } => Some(address),
+            Self::Unknown | Self::Leading => None,
+        }
+    }
+}
+
+/// The latest configurations in this node's log.
+#[derive(Debug)]
+pub(crate) struct Configurations {
+    /// The newest one, which is in effect.
+    pub(crate) latest: Configuration,
+    /// The newest one that is known to be committed. Some of its members may be about to go.
+    pub(crate) committed: Configuration,
+}
+
+impl Configurations {
+    /// The member with this identity.
+    pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
+        self.latest.member(node).or_else(|| self.committed.member(node))
+    }
+
+    /// Whether the node's membership is committed, so that no later leader can revert it.
+    pub(crate) fn is_settled(&self, node: NodeId) -> bool {
+        self.committed.member(node).is_some()
+    }
+}
+
+impl Topology {
+    pub(super) fn new() -> Self {
+        let unknown = Configurations { latest: Configuration::UNKNOWN, committed: Configuration::UNKNOWN };
+        Self {
+            cluster: OnceLock::new(),
+            configurations: RwLock::new(Arc::new(unknown)),
+            majority: AtomicUsize::new(0),
+            leadership: watch::Sender::new(Leadership::Unknown),
+            older_peers: RwLock::default(),
+            address_book: Arc::default(),
+            client_urls: watch::Sender::new(None),
+            console_urls: watch::Sender::new(None),
+        }
+    }
+
+    /// The cluster of this node, once it takes part in the protocol.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.cluster.get().copied()
+    }
+
+    pub(super) fn set_cluster(&self, cluster: ClusterId) {
+        // A node joins only once.
+        let _ = self.cluster.set(cluster);
+    }
+
+    /// The configurations of this node's log.
+    pub(crate) fn configurations(&self) -> Arc<Configurations> {
+        Arc::clone(&self.configurations.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn set_configurations(&self, configurations: Configurations) {
+        let Configurations { committed, latest } = &configurations;
+        self.address_book.configure(committed.members().chain(latest.members()));
+        let voters = configurations.latest.voters.len();
+        // A node that knows no members yet does not miss them.
+        self.majority.store(voters / 2 + usize::from(voters > 0), Ordering::Relaxed);
+        *self.configurations.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configurations);
+    }
+
+    /// The address of a member.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        self.address_book.address_of(node)
+    }
+
+    /// The number of voters that are a quorum.
+    pub(super) fn majority(&self) -> usize {
+        self.majority.load(Ordering::Relaxed)
+    }
+
+    /// Whether no other node is needed for a quorum.
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.majority() == 1
+    }
+
+    pub(crate) fn leadership(&self) -> Leadership {
+        self.leadership.borrow().clone()
+    }
+
+    pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    /// Follows the replica's status.
+    pub(super) fn publish(&self, status: &Status) {
+        let leadership = match (status.role, status.leader.and_then(|leader| self.address_of(leader))) {
+            (NodeRole::Leader, _) => Leadership::Leading,
+            (NodeRole::Follower, Some(address)) => Leadership::Following { epoch: status.promise, address },
+            _ => Leadership::Unknown,
+        };
+        self.leadership.send_if_modified(|known| {
+            let changed = *known != leadership;
+            if changed {
+                *known = leadership;
+            }
+            changed
+        });
+    }
+
+    /// The link to a member has negotiated this protocol version.
+    pub(crate) fn set_peer_protocol(&self, node: NodeId, protocol: u16) {
+        let mut older_peers = self.older_peers.write().unwrap_or_else(PoisonError::into_inner);
+        if protocol >= VERSIONS.highest {
+            older_peers.remove(&node);
+        } else if older_peers.insert(node, protocol).is_none() {
+            let lacks = if protocol < TRANSACTIONS {
+                "transactions, leases or history"
+            } else {
+                "large transactions or values"
+            };
+            let member = self.address_of(node).unwrap_or_else(|| node.to_string());
+            tracing::info!(member, protocol, "member is not upgraded: it supports no {lacks}");
+        }
+    }
+
+    /// Whether the last link to a node had a protocol version below this one.
+    pub(crate) fn speaks_below(&self, node: NodeId, protocol: u16) -> bool {
+        let older_peers = self.older_peers.read().unwrap_or_else(PoisonError::into_inner);
+        older_peers.get(&node).is_some_and(|&spoken| spoken < protocol)
+    }
+
+    /// Whether any member [speaks below](Self::speaks_below) this version.
+    pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
+        // Every response to an etcd client asks this, and the map is usually empty.
+        let older_peers = self.older_peers.read().unwrap_or_else(PoisonError::into_inner);
+        older_peers
+            .iter()
+            .any(|(&node, &spoken)| spoken < protocol && self.configurations().latest.member(node).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_membership_that_can_still_be_undone_is_not_settled() {
+        let node = NodeId::new(7);
+        let with = Configuration::first(vec![Member { node, address: "n7:1".to_owned() }]);
+        let proposed = Configurations { latest: with.clone(), committed: Configuration::UNKNOWN };
+        assert!(proposed.member(node).is_some() && !proposed.is_settled(node));
+        assert!(Configurations { latest: with.clone(), committed: with }.is_settled(node));
+    }
+}
