@@ -8,7 +8,7 @@ use quorumkv_scaling::Pod;
 use quorumkv_secure::scram::Verifier;
 use quorumkv_server::admin::{Monitored, Readiness};
 
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The source of health and metrics.
 pub(crate) struct Admin(pub(crate) Arc<Node>);

@@ -7,8 +7,9 @@
 //! | `allocator` | the settings of mimalloc |
 //! | `shell` | the owner of the replica; start and end of a node |
 //! | `serve` | the listener, clients, forwarding to the leader |
-//! | `shared` | state shared by a node's tasks, messages to the owner, reply queues |
-//! | `storage` | the threads that write the state, which is in `quorumkv_state` |
+//! | `node` | state shared by a node's tasks, messages to the owner, reply queues |
+//! | `cold_reads` | loads keys before the replica reads them |
+//! | `apply` | the threads that write the state, which is in `quorumkv_state` |
 //! | `watch` | the watch hub, and watch streams |
 //! | `coordination` | ZooKeeper |
 //! | `etcd` | the port for etcd's clients: the node behind the traits of `quorumkv_etcd` |
@@ -19,6 +20,8 @@
 
 mod admin;
 pub mod allocator;
+mod apply;
+mod cold_reads;
 pub mod command_line;
 pub mod config;
 mod console;
@@ -31,12 +34,11 @@ mod files;
 #[cfg(test)]
 mod fuzz;
 mod metrics;
+mod node;
 pub mod program;
 pub mod recover;
 mod serve;
-mod shared;
 mod shell;
-mod storage;
 mod watch;
 
 pub use shell::{RunError, run};

@@ -22,7 +22,7 @@ use quorumkv_state::{ReadError, View};
 use super::keys::{key_link, name, prefix_link};
 use super::page::{Outcome, Page};
 use super::visitor::{Visitor, unexpected};
-use crate::shared::Session;
+use crate::node::Session;
 
 const PAGE_LEASES: u32 = 50;
 

@@ -47,8 +47,8 @@ use self::traffic::TrafficLog;
 use self::visitor::Visitor;
 use crate::config::Config;
 use crate::coordination::{Coordinator, HostPort};
+use crate::node::Node;
 use crate::serve::Clients;
-use crate::shared::Node;
 use crate::watch::Hub;
 
 /// The console of one node.

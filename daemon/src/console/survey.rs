@@ -22,7 +22,7 @@ use super::Console;
 use super::page::Outcome;
 use super::traffic::Sample;
 use super::visitor::Visitor;
-use crate::shared::Milestone;
+use crate::node::Milestone;
 
 /// Where a console serves its [`Report`] to the others.
 pub(super) const REPORT_PATH: &str = "/report";

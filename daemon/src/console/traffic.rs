@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::metrics::LatencyCounts;
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The number of samples that are kept, one for each second.
 pub(super) const SAMPLES: usize = 300;

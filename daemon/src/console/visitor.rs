@@ -26,8 +26,8 @@ use tokio::sync::oneshot;
 use super::Console;
 use super::page::{Outcome, Page, sentence};
 use super::survey::REPORT_PATH;
+use crate::node::{Node, Principal, Session, unreadable, users_unknown};
 use crate::serve::{LocalClient, blocking_slot};
-use crate::shared::{Node, Principal, Session, unreadable, users_unknown};
 
 /// How long a page waits for a quorum. It is below the time after which a browser turns to another node.
 const TIMEOUT: Duration = Duration::from_secs(4);

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::watch::{Observation, ProbeResult};
-use crate::shared::STOPPING;
+use crate::node::STOPPING;
 
 /// Why a node's process exited.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use quorumkv_protocol::access::{AccessTable, Identity, Proof, Requirement};
 use quorumkv_secure::{Mode, Security};
 use tokio::sync::watch;
 
-use crate::shared::{Node, Principal, Session};
+use crate::node::{Node, Principal, Session};
 
 /// The users of this node.
 pub(super) struct NodeAccounts {

@@ -12,7 +12,7 @@ use quorumkv_server::listener::set_write_timeout;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use crate::shared::Node;
+use crate::node::Node;
 
 /// How long a connection may stay without a login where one is required. gRPC clients open an idle one again.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::config::EtcdConfig;
-use crate::shared::{Node, Service};
+use crate::node::{Node, Service};
 
 /// How long a measured size of the state is reported. Measuring visits every file.
 const SIZE_LIFETIME: Duration = Duration::from_secs(1);

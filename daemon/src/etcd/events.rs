@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::view::revision_at;
-use crate::shared::{Node, Unavailable};
+use crate::node::{Node, Unavailable};
 use crate::watch::{Feed, Hub, Outage};
 
 /// How often a stream that stays through an outage looks at the node.

@@ -7,7 +7,7 @@ use quorumkv_protocol::Version;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The horizon moves in steps of this fraction of the history's retention, and is one to two steps old.
 const STEPS: u64 = 6;

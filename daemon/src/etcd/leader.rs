@@ -17,9 +17,9 @@ use quorumkv_protocol::{Certainty, ClientId, ErrorCode, Rejection};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::node::replies::{SHUTTING_DOWN, failure_of};
+use crate::node::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo};
 use crate::serve::Forwarder;
-use crate::shared::replies::{SHUTTING_DOWN, failure_of};
-use crate::shared::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo};
 
 /// The first pause before a retry. It is short, because a request that finds no leader waits in the forwarder.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);

@@ -32,8 +32,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::EtcdConfig;
+use crate::node::Node;
 use crate::serve::Forwarder;
-use crate::shared::Node;
 use crate::watch::Hub;
 use accounts::NodeAccounts;
 use horizon::Horizon;

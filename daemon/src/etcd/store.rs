@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout_at};
 
 use super::leader::{Backoff, LeaderClient, is_transient};
 use super::view::{NodeView, check_reached, checked, revision_at};
+use crate::node::{Lane, Node};
 use crate::serve::{Forwarder, blocking_slot};
-use crate::shared::{Lane, Node};
 use crate::watch::Hub;
 
 /// How often a waiting read checks whether its node is isolated. etcd's clients then repeat it at another node.

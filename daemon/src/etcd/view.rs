@@ -13,7 +13,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
 use quorumkv_state::ReadError;
 
-use crate::shared::{Node, unreadable};
+use crate::node::{Node, unreadable};
 
 /// The number of keys between two checks of the deadline.
 const CHECK_INTERVAL: u64 = 1024;

@@ -16,9 +16,9 @@ use quorumkv_wal as wal;
 use serde_json::{Value, json};
 
 use super::RecoverError;
+use crate::apply::{mark, wal_epoch};
 use crate::coordination::HostPort;
 use crate::data_dir::{DataDir, Membership};
-use crate::storage::{mark, wal_epoch};
 
 /// The address of a node that was given none. At its first start, the node replaces it as if it had moved. It has
 /// no port, so nothing is contacted there.

@@ -13,8 +13,8 @@ use quorumkv_wal as wal;
 
 use super::RecoverError;
 use super::working_copy::{WorkingCopy, is_writable};
+use crate::apply::{entry_id, epoch, read_entries};
 use crate::data_dir::DataDir;
-use crate::storage::{entry_id, epoch, read_entries};
 
 /// The bytes of the log to read at once.
 const READ_BYTES: u64 = 4 << 20;

@@ -14,7 +14,7 @@ use quorumkv_protocol::frame::AT_WORK;
 use quorumkv_protocol::hello::SAYS_AT_WORK;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::shared::replies::Connection;
+use crate::node::replies::Connection;
 
 /// The keepalive interval. It is shorter than the client's probe interval.
 const INTERVAL: Duration = Duration::from_millis(200);

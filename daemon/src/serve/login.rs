@@ -7,7 +7,7 @@ use quorumkv_protocol::login::{Credentials, LOGINS, ScramMessage};
 use quorumkv_secure::scram::{ClientFirst, Hash, ScramError, Server};
 use quorumkv_secure::{Caller, Login, LoginError, Mode};
 
-use crate::shared::{Node, Principal, users_unknown};
+use crate::node::{Node, Principal, users_unknown};
 
 const LOGIN_REQUIRED: &str = "this node requires a login: give kvctl --secure DIR, or --user and --secret-file; a client of release 0.1.0 cannot log in";
 

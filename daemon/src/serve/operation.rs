@@ -12,8 +12,8 @@ use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 use quorumkv_protocol::hello::TRANSACTIONS;
 
 use super::queries::Read;
-use crate::shared::replies::failure_of;
-use crate::shared::{LeaderOperation, Projection, Scan, Source};
+use crate::node::replies::failure_of;
+use crate::node::{LeaderOperation, Projection, Scan, Source};
 
 /// A request, by the part of the node that serves it.
 pub(super) enum Operation {

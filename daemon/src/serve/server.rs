@@ -18,7 +18,7 @@ use super::clients::Remote;
 use super::origin::Origin;
 use super::{Clients, login};
 use crate::files;
-use crate::shared::Principal;
+use crate::node::Principal;
 
 /// Accepts connections until `stop` is cancelled.
 pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usize, stop: CancellationToken) {

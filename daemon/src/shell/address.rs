@@ -19,7 +19,7 @@ use super::error::RunError;
 use super::rejoin::ask;
 use crate::coordination::{Coordinator, HostPort, RegistryError};
 use crate::fatal::end;
-use crate::shared::{Event, Leadership, Node};
+use crate::node::{Event, Leadership, Node};
 
 /// The maximum wait at the start for ZooKeeper, or for another node, to show whether another process has this
 /// identity.

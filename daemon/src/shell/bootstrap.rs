@@ -12,7 +12,7 @@ use super::diskless;
 use crate::config::{Config, Storage};
 use crate::coordination::{Coordinator, HostPort, Members, RegistryError};
 use crate::data_dir::{DataDir, DataDirError, Membership, decode_membership, encode_membership};
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The longest that one operation on ZooKeeper may take before it is repeated.
 pub(super) const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);

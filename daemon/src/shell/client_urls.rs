@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::{ClientUrl, Coordinator};
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The pause after a node has restored its registration. It slows down two processes that have one identity.
 const PAUSE: Duration = Duration::from_millis(500);

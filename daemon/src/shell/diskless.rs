@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::bootstrap::{FormError, PAUSE, ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::{Coordinator, Members};
 use crate::data_dir::{Membership, decode_membership, encode_membership};
-use crate::shared::Node;
+use crate::node::Node;
 
 /// The configuration with which this node begins, or which it has to join. The node remembers nothing.
 ///

@@ -10,7 +10,7 @@ use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::coordination::{Coordinator, EnrolPolicy, Event, SessionState};
-use crate::shared::{CONNECTED, Done, Node};
+use crate::node::{CONNECTED, Done, Node};
 
 /// The timeout for allocating an epoch or resigning, unless ZooKeeper is known to be slow.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);

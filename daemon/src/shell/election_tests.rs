@@ -11,7 +11,7 @@ use crate::command_line::CommandLine;
 use crate::config::{Config, PROFILE};
 use crate::coordination;
 use crate::metrics::Metrics;
-use crate::shared::Parts;
+use crate::node::Parts;
 
 /// An election in which this node's znode is the lowest, and ZooKeeper does not answer.
 struct Seat {

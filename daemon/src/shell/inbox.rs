@@ -5,7 +5,7 @@ use std::vec::IntoIter;
 
 use tokio::sync::mpsc;
 
-use crate::shared::Event;
+use crate::node::Event;
 
 /// The maximum number of requests and messages to take before their effects are executed.
 pub(super) const BATCH: usize = 1024;

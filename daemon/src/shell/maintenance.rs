@@ -13,9 +13,9 @@ use quorumkv_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::apply::{Applier, Job, LogWriter, SnapshotServer};
 use crate::fatal::{DIRECTORY_GONE_ADVICE, die};
-use crate::shared::{Done, Node, ScrubReport, Timed};
-use crate::storage::{Applier, Job, LogWriter, SnapshotServer};
+use crate::node::{Done, Node, ScrubReport, Timed};
 
 /// How often maintenance runs.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use quorumkv_protocol::client::{MemberStatus, Members, NodeRole};
 use quorumkv_protocol::membership::Member;
 use quorumkv_replica::{PeerProgress, Replica};
 
-use crate::storage::{SnapshotServer, StateHandle};
+use crate::apply::{SnapshotServer, StateHandle};
 
 /// The members, and how far each of them is; `None` if this node does not lead.
 pub(super) fn account(

@@ -8,17 +8,14 @@ mod election;
 mod error;
 mod inbox;
 mod listeners;
-mod lookups;
 mod maintenance;
 mod members;
 mod mirror;
 mod open;
-mod outdated;
 mod owner;
 mod pending;
-mod prefetcher;
-mod read_ahead;
 mod rejoin;
+mod rollback_detection;
 mod run;
 mod takeover;
 

@@ -13,12 +13,12 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 
 use super::error::RunError;
+use crate::apply::{LogOptions, LogWriter, OpenLogError, open_state};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::fatal::die;
 use crate::metrics::Metrics;
-use crate::shared::Done;
-use crate::storage::{LogOptions, LogWriter, OpenLogError, open_state};
+use crate::node::Done;
 
 /// A node's data on disk.
 pub(super) struct Opened {

@@ -13,9 +13,9 @@ use quorumkv_replica::{Reply, Token};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use tokio::sync::oneshot;
 
+use crate::node::replies::{failure, failure_of, not_upgraded};
+use crate::node::{Arrival, Node, ReplyTo, Scan, Session, not_permitted};
 use crate::serve::{CUT_OFF, Replay, mark_uncertain};
-use crate::shared::replies::{failure, failure_of, not_upgraded};
-use crate::shared::{Arrival, Node, ReplyTo, Scan, Session, not_permitted};
 
 /// The requests that the replica is working on.
 #[derive(Debug)]

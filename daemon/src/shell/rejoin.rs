@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
 use crate::coordination::Coordinator;
 use crate::data_dir::decode_membership;
-use crate::shared::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
+use crate::node::{Event, NO_MEMBER_LEFT, Node, quorum_lost};
 
 /// The pause between checks of the list of members.
 const PAUSE: Duration = Duration::from_secs(1);

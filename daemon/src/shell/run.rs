@@ -27,20 +27,20 @@ use super::listeners::Listeners;
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
-use super::outdated::{self, DirectoryCheck, StartCounter};
 use super::owner::{LongSteps, Owner, Sources, Stopped};
 use super::pending::Pending;
-use super::prefetcher::Prefetcher;
 use super::rejoin;
+use super::rollback_detection::{self, DirectoryCheck, StartCounter};
 use super::takeover::Stopwatch;
+use crate::apply::{Applier, LogWriter, SnapshotServer, StateHandle};
+use crate::cold_reads::{Prefetcher, WarmLeases};
 use crate::config::{Config, Storage};
 use crate::console::Console;
 use crate::coordination::{self, Coordinator};
 use crate::data_dir::{DataDir, DataDirError, Membership};
 use crate::fatal::die;
 use crate::metrics::Metrics;
-use crate::shared::{MilestoneKind, Node, Parts};
-use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle, WarmLeases};
+use crate::node::{MilestoneKind, Node, Parts};
 use crate::watch::Hub;
 
 /// The capacity of the owner's queues. Each event may be a batch of requests from one connection.
@@ -60,7 +60,7 @@ struct Start {
     console: Option<Arc<Console>>,
     config: Config,
     data_dir: DataDir,
-    done: mpsc::UnboundedSender<crate::shared::Done>,
+    done: mpsc::UnboundedSender<crate::node::Done>,
     closing: CancellationToken,
     /// Whether ZooKeeper has shown at the last start that the data directory is an older copy.
     is_known_outdated: bool,
@@ -232,8 +232,8 @@ impl Start {
         mut self,
         log: LogWriter,
         recovered: &Recovered,
-        (events, peers): (mpsc::Receiver<crate::shared::Event>, mpsc::Receiver<crate::shared::Event>),
-        done: mpsc::UnboundedReceiver<crate::shared::Done>,
+        (events, peers): (mpsc::Receiver<crate::node::Event>, mpsc::Receiver<crate::node::Event>),
+        done: mpsc::UnboundedReceiver<crate::node::Done>,
     ) -> Result<End, RunError> {
         let coordination = coordination::Config {
             session_timeout: self.config.session_timeout,
@@ -332,7 +332,7 @@ impl Start {
             outdated_signal: self.outdated_signal.clone(),
         };
         owner.counter = Some(counter.clone());
-        let checked = outdated::check(&self.node, counter, configuration);
+        let checked = rollback_detection::check(&self.node, counter, configuration);
         match run_before_joining(&self.node, election, checked).await {
             Some(DirectoryCheck::Intact) => None,
             Some(DirectoryCheck::OnlyCopies) => {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use super::{Hub, lock};
-use crate::shared::{Leadership, Service, Unavailable};
+use crate::node::{Leadership, Service, Unavailable};
 
 /// A node whose state has not been up to date for this long serves no watches.
 const MAX_STALENESS: Duration = Duration::from_secs(5);

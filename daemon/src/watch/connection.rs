@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use super::{Feed, Hub};
-use crate::shared::Session;
+use crate::node::Session;
 
 /// The interval of progress reports. They are the stream's keepalives as well.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);

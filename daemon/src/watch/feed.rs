@@ -13,7 +13,7 @@ use tokio::task::{spawn_blocking, yield_now};
 use super::history::StoredHistory;
 use super::{Hub, lock};
 use crate::fatal::die;
-use crate::shared::{Node, unreadable};
+use crate::node::{Node, unreadable};
 
 /// The previous values of so many events are looked up in the stream's task, as a get is. A change of threads
 /// would cost more than they do.

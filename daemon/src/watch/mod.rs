@@ -20,8 +20,8 @@ use tokio::time::sleep;
 
 pub(crate) use self::availability::Outage;
 pub(crate) use self::feed::Feed;
-use crate::shared::Node;
-use crate::storage::ApplyObserver;
+use crate::apply::ApplyObserver;
+use crate::node::Node;
 
 /// The bytes of recent events that a node keeps for watches that may resume there.
 const IDLE_RING_BYTES: usize = 16 << 20;

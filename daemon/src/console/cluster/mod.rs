@@ -18,7 +18,7 @@ use super::controls::Action;
 use super::page::{Outcome, Page, sentence};
 use super::survey::{Finding, Survey};
 use super::visitor::Visitor;
-use crate::shared::{Milestone, MilestoneKind};
+use crate::node::{Milestone, MilestoneKind};
 
 const MAX_MILESTONES: usize = 30;
 

@@ -10,9 +10,9 @@ use quorumkv_secure::Mode;
 use quorumkv_server::logging;
 
 use super::ClientConnection;
+use crate::node::replies::Audit;
+use crate::node::{Event, ReplyTo};
 use crate::serve::operation::NodeOperation;
-use crate::shared::replies::Audit;
-use crate::shared::{Event, ReplyTo};
 
 const REMOTE_STOP_REFUSED: &str = "this node is stopped and drained only from its own machine, unless it was started with --allow-remote-kill";
 

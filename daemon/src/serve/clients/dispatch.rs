@@ -9,10 +9,10 @@ use quorumkv_protocol::request::Needs;
 
 use super::{CUT_OFF, ClientConnection};
 use crate::metrics::Kind;
+use crate::node::replies::{Audit, ReplyTo, SHUTTING_DOWN, failure_of};
+use crate::node::{Arrival, Event, LeaderCall, Service, Unavailable};
 use crate::serve::forwarder::MIN_REDIRECT_TIME;
 use crate::serve::operation::Operation;
-use crate::shared::replies::{Audit, ReplyTo, SHUTTING_DOWN, failure_of};
-use crate::shared::{Arrival, Event, LeaderCall, Service, Unavailable};
 
 impl ClientConnection {
     /// Dispatches a request that was received at `now`. Requests for the owner are added to `events`.

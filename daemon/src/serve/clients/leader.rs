@@ -10,9 +10,9 @@ use quorumkv_protocol::membership::Refusal;
 
 use super::ClientConnection;
 use crate::coordination::HostPort;
+use crate::node::replies::{Audit, failure, failure_of};
+use crate::node::{Event, LeaderCall, LeaderOperation, Leadership};
 use crate::serve::operation::detach;
-use crate::shared::replies::{Audit, failure, failure_of};
-use crate::shared::{Event, LeaderCall, LeaderOperation, Leadership};
 
 impl ClientConnection {
     /// Sends a call to the leader. If this node leads, the call is added to `events`.

@@ -10,9 +10,9 @@ use tokio::time::timeout_at;
 
 use super::{ClientConnection, Clients};
 use crate::metrics::{Kind, Received};
+use crate::node::Session;
+use crate::node::replies::{Connection, Queued, ReplyTo, failure};
 use crate::serve::origin::Origin;
-use crate::shared::Session;
-use crate::shared::replies::{Connection, Queued, ReplyTo, failure};
 
 /// The replica answers by a request's deadline, but the owner's queue may hold the request for longer.
 const GRACE: Duration = Duration::from_secs(1);

@@ -26,8 +26,8 @@ use super::Forwarder;
 use super::keepalive::Keepalive;
 use super::origin::Origin;
 use crate::metrics::{Kind, Metrics, Received};
-use crate::shared::replies::{Audit, CLIENT_MEMORY, Connection, Queued, ReplyTo, RequestSlot};
-use crate::shared::{Event, Node, Principal, Session};
+use crate::node::replies::{Audit, CLIENT_MEMORY, Connection, Queued, ReplyTo, RequestSlot};
+use crate::node::{Event, Node, Principal, Session};
 use crate::watch::Hub;
 
 /// The maximum number of requests in one event for the owner. They arrived in one read from the socket.

@@ -11,8 +11,8 @@ use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_secure::Mode;
 
 use super::ClientConnection;
-use crate::shared::replies::failure_of;
-use crate::shared::{Event, LeaderOperation, Node, Principal, not_permitted, users_unknown};
+use crate::node::replies::failure_of;
+use crate::node::{Event, LeaderOperation, Node, Principal, not_permitted, users_unknown};
 
 const NO_SUCH_USER: &str = "no user has this name: ask an administrator to add it with `kvctl user add`";
 

@@ -13,9 +13,9 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use super::ClientConnection;
+use crate::node::replies::ReplyTo;
+use crate::node::{Clocks, Event, Node, Scan, Session, Source, fail_unreadable};
 use crate::serve::queries::Read;
-use crate::shared::replies::ReplyTo;
-use crate::shared::{Clocks, Event, Node, Scan, Session, Source, fail_unreadable};
 
 /// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
 /// connection yields.

@@ -12,10 +12,10 @@ use quorumkv_protocol::{ErrorCode, Rejection};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::node::replies::{failure, not_upgraded};
+use crate::node::{Arrival, Event, LeaderCall, LeaderOperation, Node};
 use crate::serve::Replay;
 use crate::serve::operation::{encode, required_protocol};
-use crate::shared::replies::{failure, not_upgraded};
-use crate::shared::{Arrival, Event, LeaderCall, LeaderOperation, Node};
 
 /// Timeouts are sent this long before the client's deadline, so that the client still receives them.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(5);

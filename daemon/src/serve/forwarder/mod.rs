@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use forward::{MIN_REDIRECT_TIME, mark_uncertain};
 
-use crate::shared::{LeaderCall, Leadership, Node};
+use crate::node::{LeaderCall, Leadership, Node};
 use forward::{Forward, LEADER_TIMEOUT};
 
 /// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.

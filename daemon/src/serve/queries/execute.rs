@@ -19,7 +19,7 @@ use quorumkv_state::View;
 use super::export::{access, export};
 use super::interrupt::Interruptible;
 use super::{Read, ReadFailure};
-use crate::shared::{Node, ReplyTo};
+use crate::node::{Node, ReplyTo};
 
 impl Read {
     /// The response. `database` is updated to the one that was read, which may be that of an older snapshot.

@@ -13,7 +13,7 @@ use quorumkv_protocol::range::{KeyValue, Order, RangeOptions, Span};
 use quorumkv_state::{ReadError, View};
 
 use super::ReadFailure;
-use crate::shared::Node;
+use crate::node::Node;
 
 /// All users and roles. If the view `is_kept`, the pages of an export can continue in it.
 pub(super) fn access(

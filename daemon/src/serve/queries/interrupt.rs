@@ -9,8 +9,8 @@ use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_state::View;
 
 use super::ReadFailure;
-use crate::shared::replies::{SHUTTING_DOWN, failure_of};
-use crate::shared::{Node, ReplyTo};
+use crate::node::replies::{SHUTTING_DOWN, failure_of};
+use crate::node::{Node, ReplyTo};
 
 /// The number of keys between two checks within one scan.
 const CHECK_INTERVAL: u64 = 256;

@@ -28,8 +28,8 @@ use tokio::time::timeout_at;
 
 pub(crate) use replay::Replay;
 
-use crate::shared::replies::{SHUTTING_DOWN, failure_of};
-use crate::shared::{Lane, Node, ReplyTo, TOO_MANY_SNAPSHOTS, unreadable};
+use crate::node::replies::{SHUTTING_DOWN, failure_of};
+use crate::node::{Lane, Node, ReplyTo, TOO_MANY_SNAPSHOTS, unreadable};
 
 /// The maximum number of single keys that a read looks up without a blocking thread.
 const MAX_INLINE_KEYS: usize = 8;

@@ -15,7 +15,7 @@ use quorumkv_state::View;
 
 use super::interrupt::Interruptible;
 use super::{MAX_INLINE_KEYS, ReadFailure, are_few_keys, blocking_slot, span_of_get};
-use crate::shared::{Lane, Node, ReplyTo, unreadable};
+use crate::node::{Lane, Node, ReplyTo, unreadable};
 
 /// A transaction that has gets, until its path is known.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use quorumkv_replica::{Damage, DigestTask, Input, Notice};
 use quorumkv_state::View;
 
 use super::Owner;
-use crate::shared::Done;
+use crate::node::Done;
 
 impl Owner {
     /// Handles damage that was found in a part of the state, if it is still the current state.

@@ -9,8 +9,8 @@ use slotmap::{DefaultKey, Key};
 
 use super::Owner;
 use crate::coordination;
+use crate::node::{Done, Event, LeaderCall, LeaderOperation};
 use crate::serve::Replay;
-use crate::shared::{Done, Event, LeaderCall, LeaderOperation};
 use crate::shell::members;
 use crate::shell::pending::Waiting;
 

@@ -10,10 +10,10 @@ use quorumkv_protocol::{NodeId, Version};
 use quorumkv_replica::{Effects, Input, LogPurpose, LogRead, Notice, Outgoing, Status, Task};
 
 use super::Owner;
+use crate::apply::{Job, read_entries};
 use crate::fatal::die;
-use crate::shared::{Configurations, Done};
+use crate::node::{Configurations, Done};
 use crate::shell::election::ElectionAction;
-use crate::storage::{Job, read_entries};
 
 impl Owner {
     /// Executes the replica's effects, until there are no more.

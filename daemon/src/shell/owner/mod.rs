@@ -27,14 +27,14 @@ use super::election::{Election, ElectionAction};
 use super::inbox::{BATCH, Inbox};
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
-use super::outdated::StartCounter;
 use super::pending::Pending;
-use super::prefetcher::Prefetcher;
+use super::rollback_detection::StartCounter;
 use super::takeover::Stopwatch;
+use crate::apply::{Applier, LogWriter, SnapshotServer, StateHandle};
+use crate::cold_reads::Prefetcher;
 use crate::coordination;
 use crate::fatal::die;
-use crate::shared::{Done, Event, Node};
-use crate::storage::{Applier, LogWriter, SnapshotServer, StateHandle};
+use crate::node::{Done, Event, Node};
 
 /// The interval of the replica's ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);

@@ -8,7 +8,7 @@ use quorumkv_protocol::membership::{Change, ChangeRequest, Member};
 use quorumkv_protocol::{ClientId, RequestId};
 
 use super::Owner;
-use crate::shared::Event;
+use crate::node::Event;
 
 /// The pause between two attempts at a change.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -10,7 +10,7 @@ use quorumkv_protocol::{NodeId, Version};
 use quorumkv_state::{ChunkError, ReadError, SnapshotSource, State};
 
 use crate::fatal::die;
-use crate::shared::Load;
+use crate::node::Load;
 
 /// The size of a chunk in bytes.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -15,8 +15,8 @@ use quorumkv_state::View;
 use tokio::sync::watch;
 
 use super::{Principal, User, users_unknown};
-use crate::shared::replies::failure_of;
-use crate::shared::{Node, unreadable};
+use crate::node::replies::failure_of;
+use crate::node::{Node, unreadable};
 
 const LOGIN_REQUIRED: &str =
     "this cluster requires a login: give kvctl --secure DIR, or --user and --secret-file";

@@ -15,7 +15,7 @@ use quorumkv_state::{Page, ReadError, Record, Values, View};
 
 use super::{Event, Node};
 use crate::fatal::die;
-use crate::shared::replies::{ReplyTo, failure};
+use crate::node::replies::{ReplyTo, failure};
 
 /// The size of a scan's page in bytes. It leaves ample headroom in a frame for the per-item overhead.
 const PAGE_BYTES: usize = 4 << 20;

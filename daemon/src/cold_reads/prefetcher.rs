@@ -8,10 +8,10 @@ use std::time::Instant;
 use quorumkv_protocol::{ErrorCode, LeaseId};
 use quorumkv_state::{Pin, State};
 
+use super::WarmLeases;
 use super::lookups::{self, Lookup};
 use super::read_ahead::{read_ahead, read_leases_ahead};
-use crate::shared::{Event, Lane, Node, Prefetched, SLOW_DISK};
-use crate::storage::WarmLeases;
+use crate::node::{Event, Lane, Node, Prefetched, SLOW_DISK};
 
 /// The maximum number of requests that one thread loads. Others load the rest meanwhile.
 const MAX_BATCH: usize = 64;
@@ -24,7 +24,7 @@ const MAX_SAMPLES: usize = 1024;
 
 /// The events that wait for the disk.
 #[derive(Debug)]
-pub(super) struct Prefetcher {
+pub(crate) struct Prefetcher {
     node: Arc<Node>,
     /// The clients' requests of this turn.
     batch: VecDeque<Event>,
@@ -37,18 +37,18 @@ pub(super) struct Prefetcher {
 }
 
 impl Prefetcher {
-    pub(super) const fn new(node: Arc<Node>, warm_leases: WarmLeases) -> Self {
+    pub(crate) const fn new(node: Arc<Node>, warm_leases: WarmLeases) -> Self {
         Self { node, batch: VecDeque::new(), requests: 0, samples: 0, loaded: Vec::new(), warm_leases }
     }
 
     /// Whether no client's request waits.
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.requests == 0
     }
 
     /// Returns the event if all of its keys are in memory. Otherwise it comes back in an [`Event::Prefetched`], unless
     /// too many wait.
-    pub(super) fn screen(&mut self, event: Event) -> Option<Event> {
+    pub(crate) fn screen(&mut self, event: Event) -> Option<Event> {
         let missing = Missing::of(&event, self.node.state());
         match event {
             _ if missing == Missing::Nothing => return Some(event),
@@ -77,7 +77,7 @@ impl Prefetcher {
     }
 
     /// These events have come back, and `expired` reads will not.
-    pub(super) fn on_loaded(&mut self, events: &[Event], expired: usize, rows: Prefetched) {
+    pub(crate) fn on_loaded(&mut self, events: &[Event], expired: usize, rows: Prefetched) {
         let samples = events.iter().filter(|event| matches!(event, Event::Peer(_))).count();
         self.samples -= samples;
         self.requests -= events.len() - samples + expired;
@@ -85,14 +85,14 @@ impl Prefetcher {
     }
 
     /// The replica has handled all events so far.
-    pub(super) fn end_turn(&mut self) {
+    pub(crate) fn end_turn(&mut self) {
         self.loaded.clear();
         self.start_batch();
     }
 
     /// Reads the keys of due leases ahead, and a later turn deletes them. This takes no slot, so that clients
     /// cannot delay an expiry.
-    pub(super) fn load_leases(&self, due: impl Iterator<Item = LeaseId>) {
+    pub(crate) fn load_leases(&self, due: impl Iterator<Item = LeaseId>) {
         let (mut due, state) = (due.peekable(), self.node.state());
         if due.peek().is_some()
             && !state.fits_cache()

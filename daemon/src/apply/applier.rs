@@ -17,7 +17,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::flusher::{Flusher, Task};
 use crate::fatal::die;
-use crate::shared::Done;
+use crate::node::Done;
 
 /// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;

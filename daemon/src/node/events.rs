@@ -17,7 +17,7 @@ use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
 
 use super::{LeaderCall, Prefetched, Scan};
-use crate::shared::ReplyTo;
+use crate::node::ReplyTo;
 
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.
 #[derive(Debug)]

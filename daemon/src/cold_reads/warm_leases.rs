@@ -27,7 +27,7 @@ pub(crate) struct LeaseBatch {
 
 impl WarmLeases {
     /// Whether the lease has been read ahead. That covers one entry: a further one needs the next keys.
-    pub(super) fn take(&self, lease: LeaseId) -> bool {
+    pub(crate) fn take(&self, lease: LeaseId) -> bool {
         self.progress().loaded.remove(&lease)
     }
 

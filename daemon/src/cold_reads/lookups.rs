@@ -10,7 +10,7 @@ use quorumkv_protocol::range::Span;
 use quorumkv_protocol::transaction::{Step, Test};
 use quorumkv_state::{Need, State};
 
-use crate::shared::{Event, LeaderCall, LeaderOperation};
+use crate::node::{Event, LeaderCall, LeaderOperation};
 
 /// One read of the state.
 #[derive(Clone, Copy, Debug)]

@@ -17,7 +17,7 @@ use quorumkv_state::{ApplyError, Cause, PersistError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::fatal::{DIRECTORY_GONE_ADVICE, die};
-use crate::shared::Done;
+use crate::node::Done;
 
 /// If nothing was applied for this long, the entries in memory are moved to the database. So the directory of
 /// an idle node has everything that the node knows to be committed.

@@ -1,9 +1,8 @@
-//! The replica's data on disk, and the threads that write it: those of the log and of the state.
+//! Applies committed entries to the state, flushes it, and shows it to the replica and to snapshots.
 
 mod applier;
 mod flusher;
 mod snapshots;
-mod warm_leases;
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +12,6 @@ pub(crate) use quorumkv_node::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };
 pub(crate) use snapshots::SnapshotServer;
-pub(crate) use warm_leases::{LeaseBatch, WarmLeases};
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -32,6 +30,7 @@ use quorumkv_replica::{Record, Unreadable};
 use quorumkv_state::{OpenStateError, Options, ReadError, State};
 use quorumkv_wal as wal;
 
+use crate::cold_reads::WarmLeases;
 use crate::fatal::die;
 
 /// Opens the state in `dir`. A damaged state is rebuilt if the log has every entry from the first one on.

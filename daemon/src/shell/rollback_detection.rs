@@ -24,7 +24,7 @@ use super::{address, rejoin};
 use crate::coordination::{Coordinator, Starts};
 use crate::data_dir::{OLDER_COPY, decode_membership};
 use crate::fatal::die;
-use crate::shared::{Leadership, Node};
+use crate::node::{Leadership, Node};
 
 /// A leader is asked only after this time, so that ZooKeeper is heard first if both are there.
 const ZOOKEEPER_HEAD_START: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use quorumkv_protocol::range::{Order, Projection};
 use quorumkv_state::View;
 
 use super::lookups::Scan;
-use crate::storage::LeaseBatch;
+use super::warm_leases::LeaseBatch;
 
 /// No lease of a batch expires before the batch has ended, so it ends after this time.
 const LEASE_BATCH_TIME: Duration = Duration::from_millis(20);
