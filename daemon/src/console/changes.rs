@@ -8,9 +8,9 @@ use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::EventKind;
 
+use super::client::ConsoleClient;
 use super::keys::{fits_field, key_link, name, prefix_link, with_grants};
 use super::page::{Outcome, Page};
-use super::visitor::Visitor;
 
 /// The number of the newest events that are examined, and the number of matches that are shown.
 const MAX_EXAMINED: usize = 10_000;
@@ -18,12 +18,12 @@ const MAX_SHOWN: usize = 50;
 
 const PREVIEW_CHARS: usize = 60;
 
-pub(super) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    let prefix = visitor.parameter("prefix");
-    visitor.open_prefix(&prefix).await.map_err(|problem| with_grants(problem, &visitor, "/changes"))?;
-    let excerpt = visitor.console.hub.newest(MAX_EXAMINED);
+pub(super) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    let prefix = client.parameter("prefix");
+    client.open_prefix(&prefix).await.map_err(|problem| with_grants(problem, &client, "/changes"))?;
+    let excerpt = client.console.hub.newest(MAX_EXAMINED);
     // A revocation is known before any later event can be read.
-    visitor.session().check("watch", &Requirement::Prefix(Right::Read, &prefix))?;
+    client.session().check("watch", &Requirement::Prefix(Right::Read, &prefix))?;
     let changes = excerpt.newest(&Span::prefix(prefix.clone()), MAX_SHOWN);
     let content = html! {
         div.bar {

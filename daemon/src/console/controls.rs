@@ -10,8 +10,8 @@ use axum::Extension;
 use axum::http::StatusCode;
 use quorumkv_protocol::access::Requirement;
 
+use super::client::ConsoleClient;
 use super::page::{Outcome, Page};
-use super::visitor::Visitor;
 
 /// What a button does to a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,18 +92,18 @@ impl Controls {
 }
 
 /// Requests an action. The empty response keeps the browser on its page, whose node may be the target.
-pub(super) async fn press(Extension(visitor): Extension<Visitor>) -> Outcome<StatusCode> {
+pub(super) async fn press(Extension(client): Extension<ConsoleClient>) -> Outcome<StatusCode> {
     let missing = |message| Page::problem(StatusCode::NOT_FOUND, message);
     let controls =
-        visitor.console.controls.as_ref().ok_or_else(|| missing("Only kvd dev has these buttons."))?;
-    visitor.require_writable()?;
-    visitor.session().check("control", &Requirement::Operate)?;
-    let (query, configurations) = (&visitor.query, visitor.node().topology.configurations());
+        client.console.controls.as_ref().ok_or_else(|| missing("Only kvd dev has these buttons."))?;
+    client.require_writable()?;
+    client.session().check("control", &Requirement::Operate)?;
+    let (query, configurations) = (&client.query, client.node().topology.configurations());
     let action = Action::ALL.into_iter().find(|action| query.text("action") == Some(action.name()));
     let member = query.number("node").and_then(|node| configurations.latest.member(node));
     let (action, member) = action.zip(member).ok_or_else(|| missing("There is no such node or action."))?;
     let requested = File::create(controls.file(&member.address, action.name()));
-    visitor.session().audit_change(&format!("{} {}", action.name(), member.address), requested.is_ok());
+    client.session().audit_change(&format!("{} {}", action.name(), member.address), requested.is_ok());
     let failed = |error| Page::problem(StatusCode::BAD_GATEWAY, &format!("Cannot reach kvd dev: {error}."));
     requested.map(|_| StatusCode::NO_CONTENT).map_err(failed)
 }

@@ -19,9 +19,9 @@ use quorumkv_protocol::queue::{Queue, rank};
 use quorumkv_protocol::range::{KeyValue, Order, Projection};
 use quorumkv_state::{ReadError, View};
 
+use super::client::{ConsoleClient, unexpected};
 use super::keys::{key_link, name, prefix_link};
 use super::page::{Outcome, Page};
-use super::visitor::{Visitor, unexpected};
 use crate::node::Session;
 
 const PAGE_LEASES: u32 = 50;
@@ -37,7 +37,7 @@ const MAX_QUEUE: usize = 500;
 /// After this time, only the first few keys of each lease and lock are read.
 const TIME_BUDGET: Duration = Duration::from_millis(500);
 
-/// The keys of a lease that the visitor may read.
+/// The keys of a lease that the client may read.
 #[derive(Default)]
 struct LeaseKeys {
     readable: Vec<Bytes>,
@@ -52,17 +52,17 @@ struct Lock {
     contenders: Option<Vec<KeyValue>>,
 }
 
-pub(super) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    let from = visitor.query.number::<LeaseId>("from");
+pub(super) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    let from = client.query.number::<LeaseId>("from");
     let query = LeaseQuery::List { from: from.unwrap_or(LeaseId::new(0)), limit: PAGE_LEASES };
-    let ExtensionResponse::Lease(answer) = visitor.ask(ExtensionRequest::Lease(query)).await? else {
+    let ExtensionResponse::Lease(answer) = client.ask(ExtensionRequest::Lease(query)).await? else {
         return Err(unexpected());
     };
     // It passes a read barrier, and needs no right to a key.
-    visitor.ask(ExtensionRequest::HistoryStatus).await?;
+    client.ask(ExtensionRequest::HistoryStatus).await?;
     let ids: Vec<LeaseId> = answer.leases.iter().map(|lease| lease.id).collect();
-    let session = visitor.session().clone();
-    let (keys, locks) = visitor.view(move |view| read(view, &ids, &session)).await?;
+    let session = client.session().clone();
+    let (keys, locks) = client.view(move |view| read(view, &ids, &session)).await?;
     let next = answer.leases.last().filter(|_| answer.more).and_then(|last| last.id.get().checked_add(1));
     let next = next.map(|next| lease_link(LeaseId::new(next)));
     let summary = format!("{} on this page, with the keys that you may read.", counted(keys.len(), "lease"));

@@ -5,21 +5,21 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `visitor` | the login, and the requests that a page makes in its user's name |
+//! | `client` | the login, and the requests that a page makes in its user's name |
 //! | `page` | a page, or the problem that is shown in its place |
-//! | `survey`, `traffic` | what the nodes report of each other; this node's rates and latencies |
+//! | `reports`, `traffic` | what the nodes report of each other; this node's rates and latencies |
 //! | `cluster`, `keys`, `changes`, `leases` | the sections |
 //! | `controls` | the buttons of `kvd dev` |
 
 mod changes;
+mod client;
 mod cluster;
 pub(crate) mod controls;
 mod keys;
 mod leases;
 mod page;
-mod survey;
+mod reports;
 mod traffic;
-mod visitor;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock, Weak};
@@ -40,11 +40,11 @@ use quorumkv_server::links::is_blocked;
 use quorumkv_server::listener::Listener;
 use tokio_util::sync::CancellationToken;
 
+use self::client::ConsoleClient;
 use self::controls::Controls;
 use self::page::Page;
-use self::survey::Surveyor;
+use self::reports::ReportCache;
 use self::traffic::TrafficLog;
-use self::visitor::Visitor;
 use crate::config::Config;
 use crate::coordination::{Coordinator, HostPort};
 use crate::node::Node;
@@ -62,7 +62,7 @@ pub(crate) struct Console {
     /// The request ids of edits.
     sequences: Arc<Sequences>,
     coordinator: OnceLock<Weak<Coordinator>>,
-    surveyor: Surveyor,
+    report_cache: ReportCache,
     traffic: TrafficLog,
     controls: Option<Controls>,
 }
@@ -82,7 +82,7 @@ impl Console {
             names: config.console.hosts.iter().cloned().chain([advertised]).collect(),
             sequences: Sequences::new(ClientId::new(rand::random())),
             coordinator: OnceLock::new(),
-            surveyor: Surveyor::default(),
+            report_cache: ReportCache::default(),
             traffic: TrafficLog::default(),
             controls: config.console.dev_controls.clone().map(Controls::new),
         })
@@ -119,9 +119,9 @@ impl Console {
             .route("/delete", get(keys::delete::form).post(keys::delete::confirm))
             .route("/changes", get(changes::page))
             .route("/leases", get(leases::page))
-            .route("/login", get(visitor::login))
+            .route("/login", get(client::login))
             .route("/control", post(controls::press))
-            .route(survey::REPORT_PATH, get(survey::report))
+            .route(reports::REPORT_PATH, get(reports::report))
             .fallback(async || Page::problem(StatusCode::NOT_FOUND, "There is no such page."))
             .layer(from_fn_with_state(Arc::clone(&self), admit))
             .route("/kvd.css", get(async || assets::css(include_str!("kvd.css"))))
@@ -180,14 +180,14 @@ async fn admit(
     }
     let (head, body) = request.into_parts();
     let head = axum::http::Request::from_parts(head, ());
-    let (others, visitor) = (console.others(), Visitor::admit(&console, &peer, &head).await);
-    let mut response = match visitor {
-        Ok(visitor) => {
+    let (others, client) = (console.others(), ConsoleClient::admit(&console, &peer, &head).await);
+    let mut response = match client {
+        Ok(client) => {
             let mut request = head.map(|()| body);
-            request.extensions_mut().insert(visitor.clone());
+            request.extensions_mut().insert(client.clone());
             let mut response = next.run(request).await;
             match response.extensions_mut().remove::<Page>() {
-                Some(page) => page.render(&visitor, &others),
+                Some(page) => page.render(&client, &others),
                 None => response,
             }
         }

@@ -9,7 +9,7 @@ use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Rejection};
 use quorumkv_secure::Mode;
 
-use super::visitor::Visitor;
+use super::client::ConsoleClient;
 
 /// How a page that is cheap to make stays current.
 const LIVE: Live = Live::Poll(1_000);
@@ -20,7 +20,7 @@ const SECTIONS: [(&str, &str); 4] =
 /// A page, or one that explains why there is none.
 pub(super) type Outcome<T = Page> = Result<T, Page>;
 
-/// What a handler returns. It travels in the response's extensions to the layer that knows the visitor.
+/// What a handler returns. It travels in the response's extensions to the layer that knows the client.
 #[derive(Clone, Debug)]
 pub(super) struct Page {
     section: &'static str,
@@ -71,10 +71,10 @@ impl Page {
         Self { content: html! { (self.content) (more) }, ..self }
     }
 
-    pub(super) fn render(self, visitor: &Visitor, others: &[String]) -> Response {
-        let node = visitor.node();
-        let login = Link::to("/login").with("not", visitor.name().unwrap_or_default()).to_string();
-        let label = if visitor.name().is_some() { "Switch user" } else { "Log in" };
+    pub(super) fn render(self, client: &ConsoleClient, others: &[String]) -> Response {
+        let node = client.node();
+        let login = Link::to("/login").with("not", client.name().unwrap_or_default()).to_string();
+        let label = if client.name().is_some() { "Switch user" } else { "Log in" };
         let may_log_in = node.users.login_mode() != Mode::Off;
         let links: Vec<_> =
             SECTIONS.into_iter().chain(may_log_in.then_some((login.as_str(), label))).collect();
@@ -84,7 +84,7 @@ impl Page {
             links: &links,
             here: self.section,
             server: &node.address,
-            visitor: visitor.name().or(visitor.is_read_only().then_some("read-only")),
+            visitor: client.name().or(client.is_read_only().then_some("read-only")),
             others,
             cluster: &node.topology.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
             style: Some("/kvd.css"),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorumkv_etcd::status::Status;
-use quorumkv_etcd::store::{Accounts, Standing};
+use quorumkv_etcd::store::{Accounts, CurrentRights};
 use quorumkv_protocol::access::{AccessTable, Identity, Proof, Requirement};
 use quorumkv_secure::{Mode, Security};
 use tokio::sync::watch;
@@ -42,9 +42,9 @@ impl Accounts for NodeAccounts {
     }
 
     /// The port itself ends a login whose password is gone, so the kind of proof makes no difference here.
-    fn standing(&self, user: Identity, address: SocketAddr) -> Result<Standing, Status> {
+    fn current_rights(&self, user: Identity, address: SocketAddr) -> Result<CurrentRights, Status> {
         let session = Session::new(&self.node, Principal::user(user, Proof::Certificate), address);
-        Ok(Standing { rights: session.rights()?, actor: session.authorize(&Requirement::Login)? })
+        Ok(CurrentRights { rights: session.rights()?, actor: session.authorize(&Requirement::Login)? })
     }
 
     fn exposed_port(&self) -> Option<SocketAddr> {

@@ -39,7 +39,8 @@ pub(super) fn open(
     data_dir: DataDir,
     outdated: Option<String>,
     config: &Config,
-    (routes, metrics): (&Arc<Routes>, &Arc<Metrics>),
+    routes: &Arc<Routes>,
+    metrics: &Arc<Metrics>,
     done: &mpsc::UnboundedSender<Done>,
 ) -> Result<Opened, RunError> {
     let first =

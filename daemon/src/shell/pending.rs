@@ -84,7 +84,7 @@ impl Pending {
                 reply.send(written(outcome, version));
             }
             (Reply::Written { outcome, version }, Waiting::Command { reply, arrival, replay }) => {
-                self.executed((outcome, version), arrival, replay, reply);
+                self.executed(outcome, version, arrival, replay, reply);
             }
             (Reply::Read { value, evidence }, waiting) => match waiting.recheck() {
                 Ok(()) => waiting.respond(Response::Got(Got { value, age_ms: None, evidence })),
@@ -116,7 +116,8 @@ impl Pending {
     /// Answers a committed command. The node that the client has contacted executes its gets.
     fn executed(
         &self,
-        (outcome, version): (Outcome, Version),
+        outcome: Outcome,
+        version: Version,
         arrival: Arrival,
         replay: Option<Replay>,
         reply: ReplyTo,

@@ -53,7 +53,7 @@ pub(super) enum DirectoryCheck {
 
 /// ZooKeeper's verdict on a start.
 #[derive(Clone, Copy, Debug)]
-enum Count {
+enum StartVerdict {
     /// It was counted with this number, and the directory is the latest.
     Latest(u64),
     /// It was counted with this number. The node has already continued from an older copy, because all voters
@@ -103,12 +103,12 @@ pub(super) async fn check(
     tokio::select! {
         biased;
         known = counter.count() => match known {
-            Count::Latest(count) => {
+            StartVerdict::Latest(count) => {
                 counter.keep_counting(node, count);
                 DirectoryCheck::Intact
             }
-            Count::OnlyCopies(count) => counter.resume_from_copies(node, count),
-            Count::Older(known) => counter.wait_for_others(node, known).await,
+            StartVerdict::OnlyCopies(count) => counter.resume_from_copies(node, count),
+            StartVerdict::Older(known) => counter.wait_for_others(node, known).await,
         },
         _ = timeout(MAX_WAIT, led), if !counter.is_known_outdated => {
             tracing::warn!("cannot confirm with ZooKeeper that the data directory is the latest: continuing, and retrying in the background");
@@ -121,16 +121,16 @@ pub(super) async fn check(
 
 impl StartCounter {
     /// Counts this start, unless ZooKeeper has a higher number than the directory.
-    async fn count(&self) -> Count {
+    async fn count(&self) -> StartVerdict {
         let ours = self.read();
         let known = retry(|| self.coordinator.starts(self.node.get(), ZOOKEEPER_TIMEOUT)).await;
         let (known, with_copy) = known.map_or((0, false), |known| (known.count, known.with_copy));
         if known > ours {
-            return Count::Older(known);
+            return StartVerdict::Older(known);
         }
         let count = ours.saturating_add(1);
         self.count_start(Starts { count, with_copy }).await;
-        if with_copy { Count::OnlyCopies(count) } else { Count::Latest(count) }
+        if with_copy { StartVerdict::OnlyCopies(count) } else { StartVerdict::Latest(count) }
     }
 
     /// The number in the directory. 0 if there was never one, or if the file cannot be read.
@@ -291,8 +291,10 @@ impl StartCounter {
     /// restarts.
     async fn count_late(&self, node: &Node) {
         let known = match node.stopping.run_until_cancelled(self.count()).await {
-            Some(Count::Older(known)) => known,
-            Some(Count::Latest(count) | Count::OnlyCopies(count)) => return self.keep_counting(node, count),
+            Some(StartVerdict::Older(known)) => known,
+            Some(StartVerdict::Latest(count) | StartVerdict::OnlyCopies(count)) => {
+                return self.keep_counting(node, count);
+            }
             None => return,
         };
         tracing::error!("{}: restarting", self.describe(known));

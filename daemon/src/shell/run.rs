@@ -150,7 +150,7 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
     let (peers_in, peers) = mpsc::channel(QUEUED_EVENTS);
     #[allow(clippy::disallowed_methods, reason = "it holds no more than the owner has asked for; see Done")]
     let (done_in, done) = mpsc::unbounded_channel();
-    let opened = open(data_dir, outdated, &config, (&routes, &metrics), &done_in)?;
+    let opened = open(data_dir, outdated, &config, &routes, &metrics, &done_in)?;
     let Opened { data_dir, state, log, recovered, lost } = opened;
     let node = Arc::new(Node::new(Parts {
         id: data_dir.identity().node,
@@ -188,7 +188,7 @@ async fn run_once(config: Config, staleness: Staleness) -> Result<End, RunError>
     };
     start.stop_on(signals);
     start.serve(listeners);
-    start.run(log, &recovered, (events, peers), done).await
+    start.run(log, &recovered, events, peers, done).await
 }
 
 /// Fails if a process at `address` has the identity `node`, which is that of this directory.
@@ -232,7 +232,8 @@ impl Start {
         mut self,
         log: LogWriter,
         recovered: &Recovered,
-        (events, peers): (mpsc::Receiver<crate::node::Event>, mpsc::Receiver<crate::node::Event>),
+        events: mpsc::Receiver<crate::node::Event>,
+        peers: mpsc::Receiver<crate::node::Event>,
         done: mpsc::UnboundedReceiver<crate::node::Done>,
     ) -> Result<End, RunError> {
         let coordination = coordination::Config {

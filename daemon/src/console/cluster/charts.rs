@@ -5,7 +5,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 use quorumkv_console::format::{duration, grouped};
 
-use crate::console::survey::Survey;
+use crate::console::reports::ClusterReport;
 use crate::console::traffic::{SAMPLES, Sample};
 
 /// The height of a chart in its own coordinates. Its width is the number of seconds.
@@ -26,12 +26,14 @@ type Series = (&'static str, &'static str, fn(&Sample) -> u64);
 
 /// The samples of all nodes as one series, the newest first: the sum of the reads, and the highest latency.
 /// They are aligned by their age, so the nodes' clocks do not matter.
-pub(super) fn merged(survey: &Survey) -> Vec<Sample> {
+pub(super) fn merged(cluster_report: &ClusterReport) -> Vec<Sample> {
     let mut merged: Vec<Sample> = Vec::new();
-    for (report, received) in survey.members.iter().filter_map(|finding| finding.report.as_ref()) {
-        // A survey waits for up to a second for its slowest member.
-        let age =
-            survey.finished.saturating_duration_since(*received).saturating_sub(Duration::from_millis(500));
+    for (report, received) in cluster_report.members.iter().filter_map(|finding| finding.report.as_ref()) {
+        // A report of the cluster waits for up to a second for its slowest member.
+        let age = cluster_report
+            .finished
+            .saturating_duration_since(*received)
+            .saturating_sub(Duration::from_millis(500));
         let age = usize::try_from(age.as_secs()).unwrap_or(SAMPLES);
         for (at, sample) in (age..SAMPLES).zip(&report.traffic) {
             merged.resize(merged.len().max(at + 1), Sample::default());
@@ -51,14 +53,15 @@ pub(super) fn draw(samples: &[Sample]) -> Markup {
     let time = |us| if us == 0 { "–".to_owned() } else { duration(Duration::from_micros(us)) };
     html! {
         div.columns #charts {
-            (chart(("Throughput", "per second"), samples, rates, Zero::IsValue, grouped))
-            (chart(("Latency", "p99, slowest node"), samples, times, Zero::IsGap, time))
+            (chart("Throughput", "per second", samples, rates, Zero::IsValue, grouped))
+            (chart("Latency", "p99, slowest node", samples, times, Zero::IsGap, time))
         }
     }
 }
 
 fn chart(
-    (title, unit): (&str, &str),
+    title: &str,
+    unit: &str,
     samples: &[Sample],
     series: [Series; 2],
     zero: Zero,

@@ -14,26 +14,26 @@ use quorumkv_console::widgets::stat;
 use quorumkv_protocol::access::Requirement;
 use quorumkv_protocol::client::{NodeRole, NodeStatus, Request};
 
+use super::client::ConsoleClient;
 use super::controls::Action;
 use super::page::{Outcome, Page, sentence};
-use super::survey::{Finding, Survey};
-use super::visitor::Visitor;
+use super::reports::{ClusterReport, Finding};
 use crate::node::{Milestone, MilestoneKind};
 
 const MAX_MILESTONES: usize = 30;
 
-pub(super) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    visitor.session().check("status", &Request::Status)?;
-    let survey = visitor.console.survey().await;
-    let (node, leader) = (visitor.node(), leader(&survey));
-    let statuses = || survey.members.iter().filter_map(|finding| finding.status.as_ref());
-    let (ready, all) = (statuses().filter(|status| status.ready).count(), survey.members.len());
+pub(super) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    client.session().check("status", &Request::Status)?;
+    let cluster_report = client.console.cluster_report().await;
+    let (node, leader) = (client.node(), leader(&cluster_report));
+    let statuses = || cluster_report.members.iter().filter_map(|finding| finding.status.as_ref());
+    let (ready, all) = (statuses().filter(|status| status.ready).count(), cluster_report.members.len());
     let (tone, health) = match leader {
         None => ("bad", "No leader"),
         Some(_) if ready < all || statuses().any(|status| !status.remarks.is_empty()) => ("warn", "Degraded"),
         Some(_) => ("good", "Healthy"),
     };
-    let traffic = charts::merged(&survey);
+    let traffic = charts::merged(&cluster_report);
     let now = traffic.first().copied().unwrap_or_default();
     let content = html! {
         div.bar {
@@ -46,43 +46,44 @@ pub(super) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
             (stat("Committed version", &grouped(leader.map_or(node.freshness.committed(), |leader| leader.committed))))
             (stat("Writes per second", &grouped(now.commits)))
             (stat("Reads per second", &grouped(now.reads)))
-            (stat("ZooKeeper", if survey.election.is_some() { "connected" } else { "no answer" }))
+            (stat("ZooKeeper", if cluster_report.election.is_some() { "connected" } else { "no answer" }))
         }
         section.topology aria-label="Nodes" {
-            div.card { (picture::draw(&survey, leader.map(|leader| leader.node))) }
+            div.card { (picture::draw(&cluster_report, leader.map(|leader| leader.node))) }
             ul.cards {
-                @for (number, finding) in survey.members.iter().enumerate() {
-                    (card(&visitor, &survey, number, finding))
+                @for (number, finding) in cluster_report.members.iter().enumerate() {
+                    (card(&client, &cluster_report, number, finding))
                 }
             }
         }
         (charts::draw(&traffic))
-        (timeline(&survey))
+        (timeline(&cluster_report))
     };
     Ok(Page::new("/", "Cluster", content))
 }
 
 /// The leader of the highest epoch. One that was cut off may not know yet that it was replaced.
-fn leader(survey: &Survey) -> Option<&NodeStatus> {
-    let statuses = survey.members.iter().filter_map(|finding| finding.status.as_ref());
+fn leader(cluster_report: &ClusterReport) -> Option<&NodeStatus> {
+    let statuses = cluster_report.members.iter().filter_map(|finding| finding.status.as_ref());
     statuses.filter(|status| status.role == NodeRole::Leader).max_by_key(|status| status.epoch)
 }
 
-fn card(visitor: &Visitor, survey: &Survey, number: usize, finding: &Finding) -> Markup {
+fn card(client: &ConsoleClient, cluster_report: &ClusterReport, number: usize, finding: &Finding) -> Markup {
     let Finding { member, status, report } = finding;
-    let controls = visitor.console.controls.as_ref();
+    let controls = client.console.controls.as_ref();
     let is_paused = status.is_none() && controls.is_some_and(|controls| controls.is_paused(&member.address));
-    let leads = leader(survey).is_some_and(|leader| leader.node == member.node);
+    let leads = leader(cluster_report).is_some_and(|leader| leader.node == member.node);
     let (tone, role) = match status {
         None if is_paused => ("warn", "paused"),
         None => ("bad", "no answer"),
         Some(status) if leads => ("accent", status.role.name()),
         Some(status) => (if status.ready { "" } else { "warn" }, status.role.name()),
     };
-    let place = survey.election.as_ref().map(|order| order.iter().position(|other| *other == member.address));
+    let place =
+        cluster_report.election.as_ref().map(|order| order.iter().position(|other| *other == member.address));
     let known = |text: fn(&NodeStatus) -> String| status.as_ref().map_or_else(|| "–".to_owned(), text);
     let origin =
-        visitor.console.origin_of(member).filter(|_| status.is_some() && member.node != visitor.node().id);
+        client.console.origin_of(member).filter(|_| status.is_some() && member.node != client.node().id);
     html! {
         li id={ "node-" (number) } .leads[leads] .away[status.is_none()] {
             div.bar { h2 { "Node " (number) } span.badge.(tone) { (role) } }
@@ -103,7 +104,7 @@ fn card(visitor: &Visitor, survey: &Survey, number: usize, finding: &Finding) ->
                 dt { "Disk free" } dd { @if let Some((report, _)) = report { (size(report.free_bytes)) } @else { "–" } }
                 dt { "Uptime" } dd { (known(|status| duration(Duration::from_secs(status.uptime_s.max(1))))) }
             }
-            @if controls.is_some() && visitor.may(Requirement::Operate) { (buttons(finding, is_paused)) }
+            @if controls.is_some() && client.may(Requirement::Operate) { (buttons(finding, is_paused)) }
             @if let Some(status) = status.as_ref().filter(|status| !status.remarks.is_empty()) {
                 small.warn { (sentence(&status.remarks)) }
             }
@@ -127,8 +128,8 @@ fn buttons(finding: &Finding, is_paused: bool) -> Markup {
 }
 
 /// The milestones of all nodes, the newest first. Of several reports of one event, the earliest counts.
-fn timeline(survey: &Survey) -> Markup {
-    let reports = survey.members.iter().filter_map(|finding| finding.report.as_ref());
+fn timeline(cluster_report: &ClusterReport) -> Markup {
+    let reports = cluster_report.members.iter().filter_map(|finding| finding.report.as_ref());
     let mut milestones: Vec<&Milestone> = reports.flat_map(|(report, _)| &report.timeline).collect();
     milestones.sort_by_key(|milestone| milestone.at_ms);
     let mut seen = BTreeSet::new();

@@ -12,28 +12,28 @@ use quorumkv_protocol::transaction::Step;
 
 use super::value::excerpt;
 use super::{crumbs, key_link, name};
+use crate::console::client::ConsoleClient;
 use crate::console::page::{Outcome, Page};
-use crate::console::visitor::Visitor;
 
-pub(in crate::console) async fn form(Extension(visitor): Extension<Visitor>) -> Outcome {
-    visitor.require_writable()?;
-    Ok(question(&visitor, &visitor.parameter("key"), false).await?.live(Live::Probe))
+pub(in crate::console) async fn form(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    client.require_writable()?;
+    Ok(question(&client, &client.parameter("key"), false).await?.live(Live::Probe))
 }
 
-pub(in crate::console) async fn confirm(Extension(visitor): Extension<Visitor>) -> Outcome<Redirect> {
-    let (key, version) = (visitor.parameter("key"), visitor.query.number("version").unwrap_or(0));
+pub(in crate::console) async fn confirm(Extension(client): Extension<ConsoleClient>) -> Outcome<Redirect> {
+    let (key, version) = (client.parameter("key"), client.query.number("version").unwrap_or(0));
     let step = Step::Delete { span: Span::Key(key.clone()) };
     let unpolled = |page: Page| page.live(Live::Off);
-    if visitor.compare_and(&key, Version::new(version), step).await.map_err(unpolled)? {
+    if client.compare_and(&key, Version::new(version), step).await.map_err(unpolled)? {
         return Ok(Redirect::to(&key_link("/key", &key).to_string()));
     }
-    Err(unpolled(question(&visitor, &key, true).await.map_err(unpolled)?).status(StatusCode::CONFLICT))
+    Err(unpolled(question(&client, &key, true).await.map_err(unpolled)?).status(StatusCode::CONFLICT))
 }
 
-async fn question(visitor: &Visitor, key: &Bytes, has_changed: bool) -> Outcome {
+async fn question(client: &ConsoleClient, key: &Bytes, has_changed: bool) -> Outcome {
     let absent = || Page::problem(StatusCode::NOT_FOUND, "This key does not exist any more.");
-    let item = visitor.get(key).await?.ok_or_else(absent)?;
-    let shown = excerpt(visitor, item.value, None).await?;
+    let item = client.get(key).await?.ok_or_else(absent)?;
+    let shown = excerpt(client, item.value, None).await?;
     let content = html! {
         div.heading { (crumbs(key)) h1.mono { (name(key)) } }
         @if has_changed {

@@ -14,8 +14,8 @@ use quorumkv_protocol::transaction::{LeaseUpdate, Step};
 use super::notation::Notation;
 use super::value::MAX_SHOWN_BYTES;
 use super::{crumbs, difference, fits_field, key_link, name, prefix_link};
+use crate::console::client::ConsoleClient;
 use crate::console::page::{Outcome, Page};
-use crate::console::visitor::Visitor;
 
 const NOT_TEXT: &str = "Nothing was saved, and the field stays in hex: a text field would change this value, which has \
     carriage returns or bytes that are not text.";
@@ -36,31 +36,31 @@ struct Draft {
     text: String,
 }
 
-pub(in crate::console) async fn form(Extension(visitor): Extension<Visitor>) -> Outcome {
-    visitor.require_writable()?;
-    let key = visitor.parameter("key");
+pub(in crate::console) async fn form(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    client.require_writable()?;
+    let key = client.parameter("key");
     let is_named_here = key.is_empty();
-    let item = if is_named_here { None } else { visitor.get(&key).await? };
+    let item = if is_named_here { None } else { client.get(&key).await? };
     let (version, value) = item.map_or((Version::ZERO, Bytes::new()), |item| (item.version, item.value));
     if value.len() > MAX_SHOWN_BYTES {
         return Err(Page::problem(StatusCode::BAD_REQUEST, &too_large()));
     }
     let (notation, text) = Notation::Text.write(&value);
-    let key = if is_named_here { visitor.parameter("prefix") } else { key };
+    let key = if is_named_here { client.parameter("prefix") } else { key };
     let named_after = is_named_here.then(|| if fits_field(&key) { 0 } else { key.len() });
     let filled = (!value.is_empty()).then_some(notation);
     Ok(Draft { key, named_after, version, notation, filled, text }.page(&html! {}).live(Live::Probe))
 }
 
 pub(in crate::console) async fn save(
-    Extension(visitor): Extension<Visitor>,
+    Extension(client): Extension<ConsoleClient>,
     body: Bytes,
 ) -> Outcome<Redirect> {
-    visitor.require_writable()?;
+    client.require_writable()?;
     let incomplete = || Page::problem(StatusCode::BAD_REQUEST, "The form is incomplete. Open it again.");
     let form = Query::parse(&body);
     let mut draft =
-        Draft::parse(visitor.parameter("key"), &visitor.parameter("prefix"), &form).ok_or_else(incomplete)?;
+        Draft::parse(client.parameter("key"), &client.parameter("prefix"), &form).ok_or_else(incomplete)?;
     if form.bytes("convert").is_some() || draft.filled.is_some_and(|filled| filled != draft.notation) {
         draft.convert().map_err(|problem| draft.refusal(&problem))?;
         return Err(draft.page(&html! {
@@ -74,13 +74,13 @@ pub(in crate::console) async fn save(
     };
     // The form stays below any problem, so that the user's text is not lost.
     let keep = |problem: Page| problem.and(&draft.fields()).live(Live::Off);
-    if visitor.compare_and(&draft.key, draft.version, step).await.map_err(keep)? {
+    if client.compare_and(&draft.key, draft.version, step).await.map_err(keep)? {
         return Ok(Redirect::to(&key_link("/key", &draft.key).to_string()));
     }
-    let current = visitor.get(&draft.key).await.map_err(keep)?;
+    let current = client.get(&draft.key).await.map_err(keep)?;
     draft.named_after = None;
     draft.version = current.as_ref().map_or(Version::ZERO, |current| current.version);
-    let notice = visitor.render(move || html! {
+    let notice = client.render(move || html! {
         @if let Some(current) = &current {
             p.notice.warn role="alert" {
                 "Nothing was saved, because the key now has version " (current.version) ". Saving again replaces \

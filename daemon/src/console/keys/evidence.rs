@@ -18,8 +18,8 @@ use quorumkv_protocol::range::Span;
 use quorumkv_protocol::{EntryId, NodeId};
 
 use super::{key_link, key_page};
+use crate::console::client::{ConsoleClient, unexpected};
 use crate::console::page::{Outcome, sentence};
-use crate::console::visitor::{Visitor, unexpected};
 
 const ANSWER_CHARS: usize = 120;
 
@@ -29,11 +29,11 @@ const MAX_COLUMNS: usize = 5;
 /// A voter, and its answer if it was sampled.
 type Voter<'a> = (String, Option<&'a Witness>);
 
-pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    let key = visitor.parameter("key");
+pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    let key = client.parameter("key");
     Span::Key(key.clone()).validate()?;
     let request = Request::Get { key: key.clone(), consistency: Consistency::Quorum, evidence: true };
-    let (answer, evidence) = match visitor.call(request).await {
+    let (answer, evidence) = match client.call(request).await {
         Ok(AnyResponse::Base(Response::Got(Got { value, evidence: Some(evidence), .. }))) => {
             (Ok(value), evidence)
         }
@@ -42,18 +42,18 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
         Err(failure) => return Err(failure.into()),
     };
     // The sampled voters may be ahead of this node, and know of a revocation.
-    if visitor.session().has_stored_rights() {
-        visitor.node().users.refresh_access().await?;
+    if client.session().has_stored_rights() {
+        client.node().users.refresh_access().await?;
     }
-    visitor.session().check("get", &Requirement::Key(Right::Read, &key))?;
-    let voters = voters(&visitor, &evidence);
+    client.session().check("get", &Requirement::Key(Right::Read, &key))?;
+    let voters = voters(&client, &evidence);
     let (columns, elapsed) = (voters.len(), duration(Duration::from_micros(evidence.elapsed_us)));
     let content = html! {
         section.evidence {
             div.card.step {
                 small { "1 · Sample" }
                 p {
-                    code { (visitor.node().address) } " needed " b { (evidence.quorum) " of " (counted(columns, "voter")) }
+                    code { (client.node().address) } " needed " b { (evidence.quorum) " of " (counted(columns, "voter")) }
                     ", and sampled them at random." br;
                     "The read took " (counted(evidence.rounds, "round")) " and " (elapsed)
                     @if evidence.conflicts > 0 { ", with " (counted(evidence.conflicts, "conflict")) } "."
@@ -70,8 +70,8 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
     Ok(key_page("/why", &key, &again, &content).live(Live::Probe).status(status))
 }
 
-fn voters<'a>(visitor: &Visitor, evidence: &'a Evidence) -> Vec<Voter<'a>> {
-    let mut members = visitor.node().topology.configurations().latest.voters.clone();
+fn voters<'a>(client: &ConsoleClient, evidence: &'a Evidence) -> Vec<Voter<'a>> {
+    let mut members = client.node().topology.configurations().latest.voters.clone();
     for witness in &evidence.witnesses {
         if members.iter().all(|member| member.node != witness.node) {
             members.push(Member { node: witness.node, address: witness.node.to_string() });

@@ -12,19 +12,19 @@ use quorumkv_protocol::watch::{Event, EventKind};
 use quorumkv_protocol::{Rejection, Version};
 
 use super::{difference, key_link, key_page};
+use crate::console::client::{ConsoleClient, unexpected};
 use crate::console::page::Outcome;
-use crate::console::visitor::{Visitor, unexpected};
 
 const PAGE_CHANGES: u32 = 10;
 
 /// At most this much is shown of a value that has no predecessor.
 const MAX_SHOWN_BYTES: usize = 16 << 10;
 
-pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    let (key, before) = (visitor.parameter("key"), visitor.query.number("before").map(Version::new));
+pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    let (key, before) = (client.parameter("key"), client.query.number("before").map(Version::new));
     let request = HistoryRequest { key: key.clone(), before, limit: PAGE_CHANGES + 1 };
     let page = |content: &Markup| key_page("/history", &key, &html! {}, content).live(Live::Poll(3_000));
-    let history = match visitor.call(ExtensionRequest::History(request)).await? {
+    let history = match client.call(ExtensionRequest::History(request)).await? {
         AnyResponse::Extension(ExtensionResponse::History(history)) => history,
         AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::HistoryOff, .. }) => {
             let advice = html! { p.empty { "History is off. " code { "kvctl history on" } " keeps changes from then on." } };
@@ -44,7 +44,7 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
     let summary =
         format!("The history begins at version {}{remark}.", grouped(history.compacted.max(Version::new(1))));
     let (count, events) = (shown.len(), history.events);
-    let changes = visitor.render(move || {
+    let changes = client.render(move || {
         html! {
             @for (at, event) in events[..count].iter().enumerate() { (change(event, events.get(at + 1))) }
         }

@@ -17,8 +17,8 @@ use quorumkv_console::value::line;
 use quorumkv_console::widgets::tabs;
 use quorumkv_protocol::access::Scope;
 
+use super::client::ConsoleClient;
 use super::page::Page;
-use super::visitor::Visitor;
 
 /// Longer names are shortened.
 const MAX_NAME_CHARS: usize = 160;
@@ -44,9 +44,9 @@ pub(super) fn prefix_link(page: &str, prefix: &[u8]) -> Link {
     Link::to(page).with("prefix", prefix)
 }
 
-/// Adds to a refusal of `page` what its visitor may read instead.
-pub(super) fn with_grants(problem: Page, visitor: &Visitor, page: &str) -> Page {
-    let whoami = visitor.session().whoami().ok().filter(|_| problem.is_refusal());
+/// Adds to a refusal of `page` what its client may read instead.
+pub(super) fn with_grants(problem: Page, client: &ConsoleClient, page: &str) -> Page {
+    let whoami = client.session().whoami().ok().filter(|_| problem.is_refusal());
     let grants: Vec<_> =
         whoami.into_iter().flat_map(|whoami| whoami.grants).filter(|grant| grant.read).collect();
     if grants.is_empty() {

@@ -13,45 +13,45 @@ use quorumkv_protocol::range::Span;
 
 use super::listing::{self, Listing, PAGE_ROWS, Row};
 use super::{crumbs, key_link, name, prefix_link, with_grants};
+use crate::console::client::ConsoleClient;
 use crate::console::page::{Outcome, Page};
-use crate::console::visitor::Visitor;
 
 const PREVIEW_CHARS: usize = 60;
 
 /// The number of rows that a search shows of the names that begin with its text.
 const COMPLETIONS: usize = 10;
 
-pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
+pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
     // A form's field holds only UTF-8, so the search form encodes the prefix once more.
-    let prefix = match visitor.query.bytes("in") {
+    let prefix = match client.query.bytes("in") {
         Some(encoded) => percent_decode(encoded).collect(),
-        None => visitor.parameter("prefix"),
+        None => client.parameter("prefix"),
     };
-    let (from, text) = (visitor.parameter("from"), visitor.query.text("q").unwrap_or_default());
+    let (from, text) = (client.parameter("from"), client.query.text("q").unwrap_or_default());
     Span::range(from.clone(), [&prefix, text.as_bytes()].concat()).validate()?;
     let found = if text.is_empty() {
-        browse(&visitor, &prefix, &from).await
+        browse(&client, &prefix, &from).await
     } else {
-        find(&visitor, &prefix, &from, text).await
+        find(&client, &prefix, &from, text).await
     };
-    let found = found.map_err(|problem| with_grants(problem, &visitor, "/keys"))?;
+    let found = found.map_err(|problem| with_grants(problem, &client, "/keys"))?;
     let title = if prefix.is_empty() { "Keys".to_owned() } else { name(&prefix) };
     let content = html! {
         div.heading { @if !prefix.is_empty() { (crumbs(&prefix)) } h1.mono[!prefix.is_empty()] { (title) } }
         div.bar {
             (search("/keys", "Search the names of keys", text, &[("in", &encode(&prefix))]))
             a.button href=(prefix_link("/changes", &prefix)) { "Watch changes" }
-            @if visitor.may_write_below(&prefix) { a.button.primary href=(prefix_link("/edit", &prefix)) { "New key" } }
+            @if client.may_write_below(&prefix) { a.button.primary href=(prefix_link("/edit", &prefix)) { "New key" } }
         }
         (found)
     };
     Ok(Page::new("/keys", title, content).live(if text.is_empty() { Live::Poll(2_000) } else { Live::Probe }))
 }
 
-async fn browse(visitor: &Visitor, prefix: &Bytes, from: &Bytes) -> Outcome<Markup> {
+async fn browse(client: &ConsoleClient, prefix: &Bytes, from: &Bytes) -> Outcome<Markup> {
     let bounds = (prefix.clone(), from.clone());
     let listing =
-        visitor.scan(prefix, move |view| listing::children(view, &bounds.0, &bounds.1, PAGE_ROWS)).await?;
+        client.scan(prefix, move |view| listing::children(view, &bounds.0, &bounds.1, PAGE_ROWS)).await?;
     let (mut keys, mut is_capped) = (0, false);
     for row in &listing.rows {
         match row {
@@ -83,10 +83,10 @@ async fn browse(visitor: &Visitor, prefix: &Bytes, from: &Bytes) -> Outcome<Mark
 }
 
 /// A search shows the names that begin with its text too, since a seek finds those among any number of keys.
-async fn find(visitor: &Visitor, prefix: &Bytes, from: &Bytes, text: &str) -> Outcome<Markup> {
+async fn find(client: &ConsoleClient, prefix: &Bytes, from: &Bytes, text: &str) -> Outcome<Markup> {
     let longer = Bytes::from([prefix, text.as_bytes()].concat());
     let owned = (prefix.clone(), from.clone(), text.to_owned(), longer.clone());
-    let read = visitor.scan(prefix, move |view| {
+    let read = client.scan(prefix, move |view| {
         let (prefix, from, text, longer) = owned;
         let found = listing::search(view, &prefix, &from, &text)?;
         let is_needed = from.is_empty() && found.next.is_some();

@@ -12,8 +12,8 @@ use quorumkv_console::widgets::stat;
 use quorumkv_protocol::access::{Requirement, Right};
 
 use super::{key_link, key_page};
+use crate::console::client::ConsoleClient;
 use crate::console::page::Outcome;
-use crate::console::visitor::Visitor;
 
 /// At most this much of a value is shown or edited.
 pub(super) const MAX_SHOWN_BYTES: usize = 256 << 10;
@@ -21,16 +21,16 @@ pub(super) const MAX_SHOWN_BYTES: usize = 256 << 10;
 /// The page of a larger value is not fetched again every second.
 const MAX_LIVE_BYTES: usize = 64 << 10;
 
-pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> Outcome {
-    let key = visitor.parameter("key");
-    let item = visitor.get(&key).await?;
-    let may_write = visitor.may(Requirement::Key(Right::Write, &key));
+pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
+    let key = client.parameter("key");
+    let item = client.get(&key).await?;
+    let may_write = client.may(Requirement::Key(Right::Write, &key));
     let Some(item) = item else {
         let create = html! { @if may_write { a.button.primary href=(key_link("/edit", &key)) { "Create" } } };
         let page = key_page("/key", &key, &create, &html! { p.empty { "This key does not exist." } });
         return Ok(page.status(StatusCode::NOT_FOUND));
     };
-    let format = Format::requested(&visitor.query);
+    let format = Format::requested(&client.query);
     let actions = html! {
         @if may_write {
             a.button.bad href=(key_link("/delete", &key)) { "Delete" }
@@ -39,7 +39,7 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
     };
     let current =
         format.or_else(|| (item.value.len() <= MAX_SHOWN_BYTES).then(|| Format::detect(&item.value)));
-    let shown = excerpt(&visitor, item.value.clone(), format).await?;
+    let shown = excerpt(&client, item.value.clone(), format).await?;
     let content = html! {
         dl.stats {
             (stat("Version", &grouped(item.version)))
@@ -59,6 +59,6 @@ pub(in crate::console) async fn page(Extension(visitor): Extension<Visitor>) -> 
 }
 
 /// As much of a value as a page shows.
-pub(super) async fn excerpt(visitor: &Visitor, value: Bytes, format: Option<Format>) -> Outcome<Markup> {
-    visitor.render(move || block(&value[..value.len().min(MAX_SHOWN_BYTES)], value.len(), format)).await
+pub(super) async fn excerpt(client: &ConsoleClient, value: Bytes, format: Option<Format>) -> Outcome<Markup> {
+    client.render(move || block(&value[..value.len().min(MAX_SHOWN_BYTES)], value.len(), format)).await
 }

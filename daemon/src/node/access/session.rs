@@ -41,7 +41,7 @@ struct Shared {
     principal: Principal,
     address: SocketAddr,
     /// Present for a user.
-    standing: Option<Mutex<Standing>>,
+    current: Option<Mutex<CurrentRights>>,
 }
 
 /// Everything that a user's rights depend on.
@@ -52,7 +52,7 @@ struct Sources {
 }
 
 /// A user's rights, as of the last change of their sources.
-struct Standing {
+struct CurrentRights {
     sources: Sources,
     user: User,
     is_admin: bool,
@@ -64,11 +64,11 @@ struct Standing {
 
 impl Session {
     pub(crate) fn new(node: &Arc<Node>, principal: Principal, address: SocketAddr) -> Self {
-        let standing = match &principal {
-            Principal::User(user) => Some(Mutex::new(Standing::new(node, user.clone()))),
+        let current = match &principal {
+            Principal::User(user) => Some(Mutex::new(CurrentRights::new(node, user.clone()))),
             Principal::Anonymous | Principal::Node => None,
         };
-        Self { shared: Arc::new(Shared { node: Arc::clone(node), principal, address, standing }), seen: None }
+        Self { shared: Arc::new(Shared { node: Arc::clone(node), principal, address, current }), seen: None }
     }
 
     pub(crate) fn principal(&self) -> &Principal {
@@ -112,12 +112,12 @@ impl Session {
     /// Prepares a request that the leader evaluates. Returns the user whose rights the leader has to check: only it
     /// knows the uncommitted revocations, and the result of an earlier attempt. All others are checked here.
     pub(crate) fn authorize(&self, request: &impl Requires) -> Result<Option<Identity>, Failure> {
-        match self.standing() {
-            Some(standing) if !standing.is_admin && standing.rights.is_ok() => {
-                Ok(Some(standing.user.identity.clone()))
+        match self.current_rights() {
+            Some(current) if !current.is_admin && current.rights.is_ok() => {
+                Ok(Some(current.user.identity.clone()))
             }
-            standing => {
-                drop(standing);
+            current => {
+                drop(current);
                 self.permit(request).map(|()| None)
             }
         }
@@ -154,19 +154,21 @@ impl Session {
 
     /// Whether its rights come from the state, so that a later state may grant more.
     pub(crate) fn has_stored_rights(&self) -> bool {
-        self.standing().is_some_and(|standing| !standing.is_admin && standing.rights.is_ok())
+        self.current_rights().is_some_and(|current| !current.is_admin && current.rights.is_ok())
     }
 
     /// Whether its user was removed, even if the name exists again.
     pub(crate) fn is_removed(&self) -> bool {
-        self.standing().is_some_and(|standing| standing.rights.is_err())
+        self.current_rights().is_some_and(|current| current.rights.is_err())
     }
 
     /// A number that changes whenever its own rights do.
     pub(crate) fn generation(&self) -> u64 {
         match self.principal() {
             Principal::Anonymous => u64::from(self.shared.node.users.login_mode() == Mode::Require),
-            Principal::Node | Principal::User(_) => self.standing().map_or(0, |standing| standing.generation),
+            Principal::Node | Principal::User(_) => {
+                self.current_rights().map_or(0, |current| current.generation)
+            }
         }
     }
 
@@ -211,20 +213,20 @@ impl Session {
 
     fn with_rights<T>(&self, decide: impl FnOnce(&Arc<Rights>) -> Result<T, Denial>) -> Result<T, Failure> {
         let node = &self.shared.node;
-        match (self.principal(), self.standing()) {
+        match (self.principal(), self.current_rights()) {
             (Principal::Anonymous, _) if node.users.login_mode() == Mode::Require => {
                 let rights = node.users.admits_anonymous().then(|| decide(&NODE).ok()).flatten();
                 return rights.ok_or_else(|| failure_of(ErrorCode::NotPermitted, LOGIN_REQUIRED));
             }
             (Principal::Anonymous, _) => decide(&ANONYMOUS),
             (Principal::Node, _) => decide(mutant!(NodeMayReadKeys => &ANONYMOUS, else &NODE)),
-            (Principal::User(_), Some(standing)) => match &standing.rights {
-                Ok(rights) if standing.is_admin || node.users.knows_users() => decide(rights),
+            (Principal::User(_), Some(current)) => match &current.rights {
+                Ok(rights) if current.is_admin || node.users.knows_users() => decide(rights),
                 // What any login may do, such as asking why this node is not ready, needs no state.
                 Ok(_) => return decide(&NONE).map_err(|_| users_unknown()),
                 Err(denial) => Err(*denial),
             },
-            (Principal::User(_), None) => unreachable!("every user has a standing"),
+            (Principal::User(_), None) => unreachable!("every user has rights"),
         }
         .map_err(not_permitted)
     }
@@ -247,13 +249,13 @@ impl Session {
         Ok(())
     }
 
-    /// The user's standing, brought up to date.
-    fn standing(&self) -> Option<MutexGuard<'_, Standing>> {
-        let mut standing = self.shared.standing.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
-        if mutant!(RightsKeptFromLogin => false, else standing.sources.have_changed()) {
-            standing.update(&self.shared.node);
+    /// The user's rights, brought up to date.
+    fn current_rights(&self) -> Option<MutexGuard<'_, CurrentRights>> {
+        let mut current = self.shared.current.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        if mutant!(RightsKeptFromLogin => false, else current.sources.have_changed()) {
+            current.update(&self.shared.node);
         }
-        Some(standing)
+        Some(current)
     }
 }
 
@@ -279,12 +281,12 @@ impl Sources {
     }
 }
 
-impl Standing {
+impl CurrentRights {
     fn new(node: &Node, user: User) -> Self {
         let (sources, is_admin) = (Sources::of(node), node.security.is_admin(&user.identity.name));
-        let mut standing = Self { sources, user, is_admin, rights: Ok(Arc::clone(&NONE)), generation: 0 };
-        standing.update(node);
-        standing
+        let mut current = Self { sources, user, is_admin, rights: Ok(Arc::clone(&NONE)), generation: 0 };
+        current.update(node);
+        current
     }
 
     fn update(&mut self, node: &Node) {

@@ -26,7 +26,8 @@ impl Read {
     pub(super) fn execute(
         &self,
         node: &Node,
-        (deadline, reply): (Instant, &ReplyTo),
+        deadline: Instant,
+        reply: &ReplyTo,
         database: &mut u64,
     ) -> Result<ExtensionResponse, ReadFailure> {
         if let Some((key, projection)) = self.single_key() {

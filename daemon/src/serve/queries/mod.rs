@@ -124,7 +124,7 @@ impl Read {
     /// Reads the state, which is fresh enough, and responds.
     pub(crate) fn answer(&self, node: &Node, deadline: Instant, reply: ReplyTo) {
         let mut database = node.state().database();
-        match self.execute(node, (deadline, &reply), &mut database) {
+        match self.execute(node, deadline, &reply, &mut database) {
             // Damage may have been found in the state after the read was accepted.
             _ if node.availability.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
             Ok(response) => reply.send(response),

@@ -10,7 +10,7 @@ use quorumkv_secure::{Secret, Security, Users};
 
 use super::token::{Presented, Token};
 use crate::status::Status;
-use crate::store::{Accounts, Standing};
+use crate::store::{Accounts, CurrentRights};
 
 /// A name that was proved. The proof of a token lasts only as long as the user's password.
 #[derive(Debug)]
@@ -21,12 +21,12 @@ pub(crate) struct User {
     known: Mutex<Option<Known>>,
 }
 
-/// A standing, and what it follows from. Comparing the addresses of those is all that most calls cost.
+/// Rights, and what they follow from. Comparing the addresses of those is all that most calls cost.
 #[derive(Debug)]
 struct Known {
     table: Weak<AccessTable>,
     file: Weak<Users>,
-    standing: Standing,
+    current: CurrentRights,
 }
 
 /// What a user logs in with.
@@ -58,7 +58,7 @@ impl User {
         Self { name: name.to_owned(), token: None, known: Mutex::new(None) }
     }
 
-    /// The user that a token claims to be. [`standing`](Self::standing) verifies that.
+    /// The user that a token claims to be. [`current_rights`](Self::current_rights) verifies that.
     pub(crate) fn claimed(presented: Presented, token: Token) -> Self {
         Self { name: token.claims.user.clone(), token: Some((presented, token)), known: Mutex::new(None) }
     }
@@ -72,7 +72,11 @@ impl User {
     }
 
     /// The user's rights at this node now.
-    pub(crate) fn standing(&self, accounts: &dyn Accounts, address: SocketAddr) -> Result<Standing, Status> {
+    pub(crate) fn current_rights(
+        &self,
+        accounts: &dyn Accounts,
+        address: SocketAddr,
+    ) -> Result<CurrentRights, Status> {
         let (table, file) = (accounts.table()?, accounts.security().users());
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*known
@@ -80,7 +84,7 @@ impl User {
             // Only a node without the file has no users there, and its empty value has no fixed address.
             && (file.is_empty() || known.file.as_ptr() == Arc::as_ptr(&file))
         {
-            return Ok(known.standing.clone());
+            return Ok(known.current.clone());
         }
         if let Some((_, token)) = &self.token {
             let key = table.settings().and_then(|settings| settings.token_key.as_ref());
@@ -92,9 +96,9 @@ impl User {
                 return Err(Status::INVALID_AUTH_TOKEN);
             }
         }
-        let standing = accounts.standing(table.identity(&self.name), address)?;
+        let current = accounts.current_rights(table.identity(&self.name), address)?;
         let (table, file) = (Arc::downgrade(&table), Arc::downgrade(&file));
-        *known = Some(Known { table, file, standing: standing.clone() });
-        Ok(standing)
+        *known = Some(Known { table, file, current: current.clone() });
+        Ok(current)
     }
 }

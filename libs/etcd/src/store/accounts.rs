@@ -30,7 +30,7 @@ pub trait Accounts: Send + Sync {
     ///
     /// # Errors
     /// The user has been removed, or the state is unavailable.
-    fn standing(&self, user: Identity, address: SocketAddr) -> Result<Standing, Status>;
+    fn current_rights(&self, user: Identity, address: SocketAddr) -> Result<CurrentRights, Status>;
 
     /// The node's native port, if callers on other machines can pose as a node there.
     fn exposed_port(&self) -> Option<SocketAddr>;
@@ -38,7 +38,7 @@ pub trait Accounts: Send + Sync {
 
 /// The rights of a user at one moment.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct CurrentRights {
     /// They decide at this node.
     pub rights: Arc<Rights>,
     /// As whom the leader checks the user's requests. `None` for a user who may do everything in any state.

@@ -15,7 +15,7 @@ use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
 
-pub use self::accounts::{Accounts, Standing};
+pub use self::accounts::{Accounts, CurrentRights};
 pub use self::cluster::{Cluster, ClusterMember, Fault, NodeStatus};
 pub use self::events::{Events, Feed};
 use crate::status::Status;

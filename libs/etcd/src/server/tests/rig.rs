@@ -32,7 +32,7 @@ use crate::server::limits::Limits;
 use crate::service::{RequestLimits, Service};
 use crate::status::{Code, Status};
 use crate::store::{
-    Accounts, Cluster, ClusterMember, Events, Feed, NodeStatus, Pending, Position, Standing, Store, View,
+    Accounts, Cluster, ClusterMember, CurrentRights, Events, Feed, NodeStatus, Pending, Position, Store, View,
 };
 
 /// The start of a connection of HTTP/2, with empty settings.
@@ -308,9 +308,9 @@ impl Accounts for Node {
         self.table.subscribe()
     }
 
-    fn standing(&self, user: Identity, _: SocketAddr) -> Result<Standing, Status> {
+    fn current_rights(&self, user: Identity, _: SocketAddr) -> Result<CurrentRights, Status> {
         let rights = self.table()?.rights(&user).map_err(|_| Status::PERMISSION_DENIED)?;
-        Ok(Standing { rights, actor: Some(user) })
+        Ok(CurrentRights { rights, actor: Some(user) })
     }
 
     fn exposed_port(&self) -> Option<SocketAddr> {

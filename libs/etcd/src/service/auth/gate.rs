@@ -18,7 +18,7 @@ use crate::login::token::{self, Presented};
 use crate::login::{Audience, Need, Origin, User};
 use crate::service::Service;
 use crate::status::{Code, Status};
-use crate::store::Standing;
+use crate::store::CurrentRights;
 
 /// How long a login or a refusal waits for changes of users that this node may not have applied yet.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Service {
                 let _ = origin.user.set(user);
                 Ok(())
             }
-            Ok(None) => self.standing(call).map(drop),
+            Ok(None) => self.current_rights(call).map(drop),
             // Clients send their old token with the request for a new one.
             Err(_) if origin.audience == Audience::Anyone => Ok(()),
             Err(status) => Err(status),
@@ -88,7 +88,7 @@ impl Service {
     ) -> Result<Arc<User>, Status> {
         let peer = &origin.peer;
         if let Some(user) = peer.remembered(presented) {
-            return user.standing(&*self.accounts, peer.address()).map(|_| user);
+            return user.current_rights(&*self.accounts, peer.address()).map(|_| user);
         }
         let token = presented.parse().filter(|token| token.claims.expiry > token::now());
         let token = token.ok_or(Status::INVALID_AUTH_TOKEN)?;
@@ -96,7 +96,7 @@ impl Service {
             self.catch_up(call).await?;
         }
         let user = Arc::new(User::claimed(presented.clone(), token));
-        user.standing(&*self.accounts, peer.address())?;
+        user.current_rights(&*self.accounts, peer.address())?;
         peer.remember(&user);
         Ok(user)
     }
@@ -148,12 +148,12 @@ impl Service {
     }
 
     /// The caller's rights now. `None` if nothing that the procedure does is restricted for this caller.
-    pub(in crate::service) fn standing(&self, call: &Call) -> Result<Option<Standing>, Status> {
+    pub(in crate::service) fn current_rights(&self, call: &Call) -> Result<Option<CurrentRights>, Status> {
         let mode = self.accounts.login();
         let Some(origin) = call.origin.as_ref().filter(|_| mode != Mode::Off) else { return Ok(None) };
         match (origin.user.get(), origin.audience) {
             (_, Audience::Anyone) => Ok(None),
-            (Some(user), _) => user.standing(&*self.accounts, origin.peer.address()).map(Some),
+            (Some(user), _) => user.current_rights(&*self.accounts, origin.peer.address()).map(Some),
             (None, Audience::Clients) if mode == Mode::Allow => Ok(None),
             // Without `auth enable` there may be no user yet, and etcd's text would be a dead end.
             (None, Audience::Managers) if !super::is_enabled(&*self.accounts.table()?) => {
@@ -165,7 +165,7 @@ impl Service {
 
     /// Whether the caller has these rights now.
     pub(in crate::service) fn permit(&self, call: &Call, needs: &[Need]) -> Result<(), Status> {
-        let Some(Standing { rights, .. }) = self.standing(call)? else { return Ok(()) };
+        let Some(CurrentRights { rights, .. }) = self.current_rights(call)? else { return Ok(()) };
         let name = call.origin.as_ref().and_then(Origin::name).unwrap_or_default();
         for need in needs {
             if !self.is_met(need, name, &rights)? {
@@ -194,7 +194,7 @@ impl Service {
     /// The user whose rights the leader checks. Leases need no right to any key, so a name without a user, such as
     /// the certificate of a removed one, is refused here.
     async fn actor(&self, call: &Call) -> Result<Option<Identity>, Status> {
-        let known = || match self.standing(call)?.and_then(|standing| standing.actor) {
+        let known = || match self.current_rights(call)?.and_then(|current| current.actor) {
             Some(actor) if actor.created == Version::ZERO => Err(Status::PERMISSION_DENIED),
             actor => Ok(actor),
         };

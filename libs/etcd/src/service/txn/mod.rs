@@ -57,11 +57,11 @@ impl Service {
         result: &CommandResult,
     ) -> Result<TxnResponse, Status> {
         let &CommandResult { version, path, deleted, .. } = result;
-        let mut survey = Survey::default();
-        survey.add(&request, &mut plan::follow(path));
-        let (cost, deleted_by_each) = survey.reads(deleted);
+        let mut summary = PathSummary::default();
+        summary.add(&request, &mut plan::follow(path));
+        let (cost, deleted_by_each) = summary.reads(deleted);
         let before = self.store.revision_at(version.previous());
-        let after = if survey.puts > 0 || deleted > 0 { version } else { before };
+        let after = if summary.puts > 0 || deleted > 0 { version } else { before };
         let outcome = Outcome { before, after, is_logged: true, deleted_by_each };
         let with_header = |response| TxnResponse { header: Some(self.header_with(after)), ..response };
         let decider = move || {
@@ -83,17 +83,17 @@ impl Service {
 
 /// The operations on the path of a transaction.
 #[derive(Default)]
-struct Survey {
+struct PathSummary {
     puts: usize,
     deletes: usize,
-    /// That of the ranges, and of the previous values of puts.
+    /// The cost of the ranges, and of the previous values of puts.
     cost: Cost,
-    /// That of reading what each delete has deleted.
+    /// The cost of reading what each delete has deleted.
     cost_of_deletes: Cost,
     shows_deleted_keys: bool,
 }
 
-impl Survey {
+impl PathSummary {
     fn add(&mut self, request: &TxnRequest, decide: &mut impl FnMut(&TxnRequest) -> bool) {
         for request in plan::requests(if decide(request) { &request.success } else { &request.failure }) {
             match request {

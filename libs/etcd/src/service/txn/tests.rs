@@ -4,7 +4,7 @@ use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::transaction::{Path, Step, Transaction};
 use quorumkv_protocol::{LeaseId, Version};
 
-use super::{Cost, Survey, is_serializable, plan};
+use super::{Cost, PathSummary, is_serializable, plan};
 use crate::messages::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::messages::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
@@ -19,9 +19,9 @@ fn list(success: Vec<RequestOp>) -> TxnRequest {
 }
 
 fn cost(request: &TxnRequest, path: u64, deleted: u32) -> Cost {
-    let mut survey = Survey::default();
-    survey.add(request, &mut plan::follow(Path(path)));
-    survey.reads(deleted).0
+    let mut summary = PathSummary::default();
+    summary.add(request, &mut plan::follow(Path(path)));
+    summary.reads(deleted).0
 }
 
 #[test]

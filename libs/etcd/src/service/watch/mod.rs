@@ -216,11 +216,11 @@ impl Session<'_> {
     /// Cancels the watches that a change of the client's rights has made forbidden.
     async fn review(&mut self) -> Result<(), Status> {
         let (service, call) = (self.service, self.call);
-        let Some(standing) = service.audited(call, service.standing(call))? else { return Ok(()) };
-        if self.checked.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &standing.rights)) {
+        let Some(current) = service.audited(call, service.current_rights(call))? else { return Ok(()) };
+        if self.checked.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &current.rights)) {
             return Ok(());
         }
-        let rights = self.checked.insert(standing.rights);
+        let rights = self.checked.insert(current.rights);
         let may_read = |span: &Span| rights.permits(span, Right::Read);
         let canceled = self.watches.cancel_forbidden(may_read, service.present_revision());
         if canceled.is_empty() {

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 use super::Console;
 use super::page::{Outcome, Page, sentence};
-use super::survey::REPORT_PATH;
+use super::reports::REPORT_PATH;
 use crate::node::{Node, Principal, Session, unreadable, users_unknown};
 use crate::serve::{LocalClient, blocking_slot};
 
@@ -40,7 +40,7 @@ const READ_ONLY: &str = "Without a login, the console is read-only except on loo
 
 /// Who has sent a request, and with which parameters.
 #[derive(Clone)]
-pub(super) struct Visitor {
+pub(super) struct ConsoleClient {
     pub(super) console: Arc<Console>,
     pub(super) query: Query,
     session: Session,
@@ -48,7 +48,7 @@ pub(super) struct Visitor {
     is_on_loopback: bool,
 }
 
-impl Visitor {
+impl ConsoleClient {
     /// Checks the certificate or the password of a request. The error is the response.
     pub(super) async fn admit(
         console: &Arc<Console>,
@@ -226,8 +226,8 @@ impl Visitor {
 }
 
 /// Makes the browser ask for a login where none is required, or for another one than that of the user `not`.
-pub(super) async fn login(Extension(visitor): Extension<Visitor>) -> HttpResponse {
-    if visitor.name() == visitor.query.text("not") && visitor.node().users.login_mode() != Mode::Off {
+pub(super) async fn login(Extension(client): Extension<ConsoleClient>) -> HttpResponse {
+    if client.name() == client.query.text("not") && client.node().users.login_mode() != Mode::Off {
         return unauthorized("Give a user and its secret.");
     }
     Redirect::to("/").into_response()

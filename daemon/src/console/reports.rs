@@ -19,15 +19,15 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::Console;
+use super::client::ConsoleClient;
 use super::page::Outcome;
 use super::traffic::Sample;
-use super::visitor::Visitor;
 use crate::node::Milestone;
 
-/// Where a console serves its [`Report`] to the others.
+/// Where a console serves its [`NodeReport`] to the others.
 pub(super) const REPORT_PATH: &str = "/report";
 
-/// How long a survey serves further pages.
+/// How long a report of the cluster serves further pages.
 const LIFETIME: Duration = Duration::from_millis(500);
 
 /// A member that takes longer counts as not answering.
@@ -38,7 +38,7 @@ const MAX_REPORT_BYTES: u64 = 1 << 20;
 
 /// What a node tells beside its status.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Report {
+pub(super) struct NodeReport {
     node: NodeId,
     pub(super) data_bytes: u64,
     pub(super) free_bytes: u64,
@@ -54,12 +54,12 @@ pub(super) struct Finding {
     /// `None` if it does not answer.
     pub(super) status: Option<NodeStatus>,
     /// Its last report, which outlives the member in the charts, and when that was received.
-    pub(super) report: Option<(Arc<Report>, Instant)>,
+    pub(super) report: Option<(Arc<NodeReport>, Instant)>,
 }
 
 /// The cluster at one moment.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct ClusterReport {
     /// In the order of their addresses.
     pub(super) members: Vec<Finding>,
     /// The addresses in ZooKeeper's election, the nominated one first; `None` if it does not answer.
@@ -67,14 +67,14 @@ pub(super) struct Survey {
     pub(super) finished: Instant,
 }
 
-/// Keeps the last survey.
+/// Keeps the last report of the cluster.
 #[derive(Debug, Default)]
-pub(super) struct Surveyor(Mutex<Option<Arc<Survey>>>);
+pub(super) struct ReportCache(Mutex<Option<Arc<ClusterReport>>>);
 
 impl Console {
-    /// A recent survey.
-    pub(super) async fn survey(&self) -> Arc<Survey> {
-        let mut last = self.surveyor.0.lock().await;
+    /// A recent report of the cluster.
+    pub(super) async fn cluster_report(&self) -> Arc<ClusterReport> {
+        let mut last = self.report_cache.0.lock().await;
         if let Some(recent) = last.as_ref().filter(|last| last.finished.elapsed() < LIFETIME) {
             return Arc::clone(recent);
         }
@@ -88,13 +88,13 @@ impl Console {
         let findings: Vec<_> =
             members.into_iter().map(|member| self.examine(member, last.as_deref())).collect();
         let (members, election) = tokio::join!(join_all(findings), self.election());
-        Arc::clone(last.insert(Arc::new(Survey { members, election, finished: Instant::now() })))
+        Arc::clone(last.insert(Arc::new(ClusterReport { members, election, finished: Instant::now() })))
     }
 
-    fn report(&self) -> Report {
+    fn report(&self) -> NodeReport {
         let (data_bytes, free_bytes) = self.node.metrics.disk();
         let (traffic, timeline) = (self.traffic.samples(), self.node.timeline.milestones());
-        Report { node: self.node.id, data_bytes, free_bytes, traffic, timeline }
+        NodeReport { node: self.node.id, data_bytes, free_bytes, traffic, timeline }
     }
 
     async fn election(&self) -> Option<Vec<String>> {
@@ -102,7 +102,7 @@ impl Console {
         timeout(TIMEOUT, coordinator.election_order(TIMEOUT)).await.ok()?.ok()
     }
 
-    async fn examine(&self, member: Member, last: Option<&Survey>) -> Finding {
+    async fn examine(&self, member: Member, last: Option<&ClusterReport>) -> Finding {
         let (status, report) = if member.node == self.node.id {
             (Some(self.node.status()), Some(self.report()))
         } else {
@@ -132,7 +132,7 @@ impl Console {
         }
     }
 
-    async fn report_of(&self, member: &Member) -> Option<Report> {
+    async fn report_of(&self, member: &Member) -> Option<NodeReport> {
         let (host, port) = self.address_of(member)?;
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let socket = quorumkv_connect::connect(&address).await.ok()?;
@@ -146,13 +146,13 @@ impl Console {
         stream.flush().await.ok()?;
         let mut response = String::new();
         stream.take(MAX_REPORT_BYTES).read_to_string(&mut response).await.ok()?;
-        let report: Report = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let report: NodeReport = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
         (report.node == member.node).then_some(report)
     }
 }
 
 /// Serves this node's report, to whoever may see its status.
-pub(super) async fn report(Extension(visitor): Extension<Visitor>) -> Outcome<Json<Report>> {
-    visitor.session().check("status", &Request::Status)?;
-    Ok(Json(visitor.console.report()))
+pub(super) async fn report(Extension(client): Extension<ConsoleClient>) -> Outcome<Json<NodeReport>> {
+    client.session().check("status", &Request::Status)?;
+    Ok(Json(client.console.report()))
 }
