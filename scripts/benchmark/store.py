@@ -1,4 +1,4 @@
-"""Measures what kvd's store costs, beside etcd and an earlier build: three nodes each, one system at a time.
+"""Measures what kvd's store costs, beside etcd and an earlier build: three nodes each, which take turns.
 
   few          10,000 keys of 256 bytes      put, get, native-put, native-get
   many         a million keys of 256 bytes   put, get, native-put, native-get
@@ -9,7 +9,8 @@
 
 Loads that are not native use etcd's API. The kvctl of DIR generates all of them. Processor time is the sum of the
 nodes; written bytes are those of one node, with its log. Each measurement first prints the nodes' process ids on
-stderr, for a profiler. Rare merges of tables count fully only in long measurements.
+stderr, for a profiler. Rare merges of tables count fully only in long measurements. Each figure is the median of the
+rounds: the speed of a machine can drift by a third while a cluster is filled.
 """
 
 import argparse
@@ -17,8 +18,11 @@ import json
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from statistics import median
 
+from builds import build_of
 from etcd import Figures, Store, bench_command, leader, run_load
 from measure import fill, load, sample
 from runs import choose_programs, count, earlier_build, new_parser, scratch
@@ -98,24 +102,47 @@ def settle(cluster: Kvd | Etcd) -> None:
     print(f"bench: the nodes are still busy after {MAX_SETTLING_SECONDS} s without load", file=sys.stderr)
 
 
-def measure(setting: Setting, system: str, data: str, options: argparse.Namespace) -> Results:
-    cluster = Etcd(data) if system == "etcd" else KvdWithEtcdApi(data) if setting.history else Kvd(data)
-    if system == "before":
-        cluster.programs = options.before
+def cluster_of(setting: Setting, system: str, data: str, options: argparse.Namespace) -> Kvd | Etcd:
+    kvd = KvdWithEtcdApi if setting.history else Kvd
+    if system != "before":
+        return Etcd(data) if system == "etcd" else kvd(data)
+    cluster = build_of(kvd, options.before, 1, data, nodes=3)
+    assert isinstance(cluster, Kvd)
+    return cluster
+
+
+def take_turn(cluster: Kvd | Etcd, setting: Setting, system: str, options: argparse.Namespace) -> Results:
+    """Runs each load of a setting once."""
     results: Results = {}
-    with cluster:
-        print(f"fill {setting.name} {system}: {setting.keys:,} keys in {cluster.directory}", file=sys.stderr)
-        prepare(cluster, setting, options)
-        for name in setting.loads:
-            settle(cluster)
-            seconds = options.seconds or (PUT_SECONDS if name.endswith("put") else READ_SECONDS)
-            title, pids = f"{setting.name} {system} {name}", ",".join(map(str, cluster.servers()))
-            print(f"start {title}: {seconds} s, pids {pids}", file=sys.stderr)
-            figures = apply_load(cluster, setting, name, options.clients, seconds)
-            cluster.check_running()
-            print(f"done {title}: {json.dumps(figures)}", file=sys.stderr)
-            results[setting.name, name, system] = figures
+    cluster.resume()
+    for name in setting.loads:
+        settle(cluster)
+        seconds = options.seconds or (PUT_SECONDS if name.endswith("put") else READ_SECONDS)
+        title, pids = f"{setting.name} {system} {name}", ",".join(map(str, cluster.servers()))
+        print(f"start {title}: {seconds} s, pids {pids}", file=sys.stderr)
+        figures = apply_load(cluster, setting, name, options.clients, seconds)
+        cluster.check_running()
+        print(f"done {title}: {json.dumps(figures)}", file=sys.stderr)
+        results[setting.name, name, system] = figures
+    cluster.pause()
     return results
+
+
+def measure(rivals: list[tuple[Setting, str]], data: str, options: argparse.Namespace) -> Results:
+    """Fills the clusters of one setting, and has them take turns."""
+    rounds: dict[tuple[str, str, str], list[Figures]] = {}
+    clusters = {system: cluster_of(setting, system, data, options) for setting, system in rivals}
+    with ExitStack() as running:
+        for setting, system in rivals:
+            cluster = clusters[system]
+            running.enter_context(cluster)
+            print(f"fill {setting.name} {system}: {setting.keys:,} keys in {cluster.directory}", file=sys.stderr)
+            prepare(cluster, setting, options)
+            cluster.pause()
+        for setting, system in rivals * options.rounds:
+            for key, figures in take_turn(clusters[system], setting, system, options).items():
+                rounds.setdefault(key, []).append(figures)
+    return {key: {name: median(run[name] for run in runs) for name in runs[0]} for key, runs in rounds.items()}
 
 
 def plan(options: argparse.Namespace) -> Iterator[tuple[Setting, str]]:
@@ -177,6 +204,7 @@ def main() -> None:
     add("--system", choices=SYSTEMS, action="append", help="measure this system; can be repeated (all)")
     add("--load", choices=LOADS, action="append", help="run this load; can be repeated (all)")
     add("--seconds", type=count, help=f"for each measurement ({PUT_SECONDS} for puts, {READ_SECONDS} for reads)")
+    add("--rounds", type=count, default=3, metavar="N", help="turns of each system (3)")
     add("--clients", type=count, default=256, metavar="N", help="of each load (256)")
     add("--history-mib", type=count, metavar="N", help="limit kvd's history, and fill it first; etcd keeps all of its")
     add("--max-keys", type=count, metavar="N", help="in any setting, for a quick trial")
@@ -192,8 +220,8 @@ def main() -> None:
     results: Results = {}
     with scratch() as data:
         try:
-            for setting, system in clusters:
-                results |= measure(setting, system, data, options)
+            for name in names:
+                results |= measure([rival for rival in clusters if rival[0].name == name], data, options)
         finally:
             show(results)
 
