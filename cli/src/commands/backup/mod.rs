@@ -206,13 +206,19 @@ impl Backup<'_> {
             access.rows().for_each(|row| encoder.access(&row.record, &mut text));
         }
         while let Some(ExportPage { leases, items, .. }) = page {
-            leases.iter().for_each(|lease| encoder.lease(lease, &mut text));
-            items.iter().for_each(|item| encoder.key(item, &mut text));
+            // The node reads the next page meanwhile. Writing waits for it, since a slow output would time it out.
+            let encoding = tokio::task::spawn_blocking(move || {
+                leases.iter().for_each(|lease| encoder.lease(lease, &mut text));
+                items.iter().for_each(|item| encoder.key(item, &mut text));
+                (encoder, text)
+            });
+            let next = self.page(&mut export, self.timeout.min(PAGE_TIMEOUT)).await;
+            (encoder, text) = encoding.await.expect("encoding does not panic");
             target.write(text.as_bytes())?;
             self.bar.inc(text.len() as u64);
             self.bar.set_message(format!("{} records", encoder.records()));
             text.clear();
-            page = self.page(&mut export, self.timeout.min(PAGE_TIMEOUT)).await?;
+            page = next?;
         }
         let summary = encoder.finish(&mut text);
         target.write(text.as_bytes())?;
