@@ -4,7 +4,8 @@
 //! warnings are collected and become a member of the final object.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The maximum number of warnings that are collected. Later ones are dropped; no command has so many
 /// different ones.
@@ -38,5 +39,5 @@ pub(crate) fn take() -> Vec<String> {
 }
 
 fn collected() -> MutexGuard<'static, Option<Vec<String>>> {
-    COLLECTED.lock().unwrap_or_else(PoisonError::into_inner)
+    COLLECTED.lock()
 }

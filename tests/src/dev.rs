@@ -5,10 +5,11 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::{WAIT_TIMEOUT, kvctl_binary, kvd_binary, mutant_binary, wait_until};
@@ -122,7 +123,7 @@ impl Dev {
             let mut bytes = [0; 4096];
             while let Ok(count @ 1..) = stdout.read(&mut bytes) {
                 let text = String::from_utf8_lossy(&bytes[..count]).into_owned();
-                shared.lock().unwrap_or_else(PoisonError::into_inner).push_str(&text);
+                shared.lock().push_str(&text);
             }
         });
         Ok(Self { process, stderr, printed })
@@ -130,7 +131,7 @@ impl Dev {
 
     /// Everything that it has printed.
     pub fn printed(&self) -> String {
-        self.printed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.printed.lock().clone()
     }
 
     /// Waits until it has printed a line with these words, and returns that.

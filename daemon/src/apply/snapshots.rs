@@ -1,9 +1,10 @@
 //! Sends this node's state to replicas that are too far behind for the log.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_protocol::client::SnapshotProgress;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{NodeId, Version};
@@ -102,39 +103,36 @@ impl SnapshotServer {
         }
         (snapshot.used, snapshot.requests) = (Instant::now(), requests);
         snapshot.sent += chunk.data.len() as u64;
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).insert(node, snapshot);
+        self.open.lock().insert(node, snapshot);
         Ok(chunk)
     }
 
     /// The snapshot that is held for the replica. Drops unused ones.
     fn held(&self, node: NodeId) -> Option<Open> {
         self.expire();
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.open.lock().get(&node).cloned()
     }
 
     /// How much of its snapshot the replica was sent.
     pub(crate) fn progress(&self, node: NodeId) -> Option<SnapshotProgress> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         open.get(&node).map(|&Open { sent, total, .. }| SnapshotProgress { sent, total: total.max(sent) })
     }
 
     /// The last version of the oldest snapshot that is being copied.
     pub(crate) fn oldest(&self) -> Option<Version> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = self.open.lock();
         open.values().map(|snapshot| snapshot.source.identity().version).min()
     }
 
     /// Drops all snapshots.
     pub(crate) fn close_all(&self) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.open.lock().clear();
     }
 
     /// Drops unused snapshots.
     pub(crate) fn expire(&self) {
-        self.open
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, snapshot| snapshot.used.elapsed() < IDLE_TIMEOUT);
+        self.open.lock().retain(|_, snapshot| snapshot.used.elapsed() < IDLE_TIMEOUT);
     }
 }
 

@@ -1,8 +1,9 @@
 //! Tracks the due leases whose keys have been read ahead, so that their expiry does not wait for the disk.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorumkv_protocol::LeaseId;
 
 /// The most leases that are read ahead of their expiry.
@@ -28,12 +29,12 @@ pub(crate) struct LeaseBatch {
 impl WarmLeases {
     /// Whether the lease has been read ahead. That covers one entry: a further one needs the next keys.
     pub(crate) fn take(&self, lease: LeaseId) -> bool {
-        self.progress().loaded.remove(&lease)
+        self.0.lock().loaded.remove(&lease)
     }
 
     /// The next batch, if the first due lease needs one and none is being loaded.
     pub(crate) fn next_batch(&self, due: impl Iterator<Item = LeaseId>) -> Option<LeaseBatch> {
-        let (mut due, mut progress) = (due.peekable(), self.progress());
+        let (mut due, mut progress) = (due.peekable(), self.0.lock());
         if progress.is_loading || progress.loaded.contains(due.peek()?) {
             return None;
         }
@@ -42,15 +43,11 @@ impl WarmLeases {
         *progress = Progress { loaded: loaded.into_iter().collect(), is_loading: true };
         Some(LeaseBatch { leases, warm: self.clone() })
     }
-
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for LeaseBatch {
     fn drop(&mut self) {
-        let mut progress = self.warm.progress();
+        let mut progress = self.warm.0.lock();
         progress.loaded.extend(&self.leases);
         progress.is_loading = false;
     }

@@ -1,8 +1,8 @@
 //! Allocates epochs: unique, monotonically increasing numbers from ZooKeeper.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
 use super::registry::{Registry, RegistryError};
@@ -151,7 +151,7 @@ impl Epochs {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

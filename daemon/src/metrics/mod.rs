@@ -8,11 +8,12 @@ mod watches;
 
 pub(crate) use responses::{Kind, LatencyCounts, Received};
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram as Recorder;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -339,7 +340,7 @@ impl Metrics {
         self.log_records.inc_by(records as u64);
         self.log_bytes.inc_by(bytes as u64);
         self.log_sync.observe(time.as_secs_f64());
-        let mut syncs = self.syncs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut syncs = self.syncs.lock();
         if syncs.since.elapsed() >= SYNC_WINDOW {
             syncs.since = Instant::now();
             let RecentSyncs { present, past, .. } = &mut *syncs;
@@ -351,7 +352,7 @@ impl Metrics {
 
     /// The 99th percentile of recent log syncs, in microseconds; 0 if there were none.
     pub(crate) fn sync_p99_us(&self) -> u64 {
-        let syncs = self.syncs.lock().unwrap_or_else(PoisonError::into_inner);
+        let syncs = self.syncs.lock();
         syncs.present.value_at_quantile(0.99).max(syncs.past.value_at_quantile(0.99))
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Instant;
 
+use parking_lot::{Mutex, RwLock};
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_replica::Status;
@@ -46,12 +46,12 @@ impl Freshness {
 
     /// The owner reports that the state has every entry that was committed before this time.
     pub(crate) fn confirm_state(&self, at: Instant) {
-        self.age.write().unwrap_or_else(PoisonError::into_inner).confirm(at, Clocks::read());
+        self.age.write().confirm(at, Clocks::read());
     }
 
     /// A bound on the age of what is read from the state after this call.
     pub(crate) fn age(&self) -> Age {
-        *self.age.read().unwrap_or_else(PoisonError::into_inner)
+        *self.age.read()
     }
 
     /// Waits until the state includes every write that was acknowledged before this call.
@@ -113,7 +113,7 @@ impl VersionWaiters {
         if !self.has_waiters.load(Ordering::SeqCst) {
             return;
         }
-        let mut waiters = self.lock();
+        let mut waiters = self.waiters.lock();
         for (_, waiter) in waiters.extract_if(..=(applied, u64::MAX), |_, _| true) {
             let _ = waiter.send(());
         }
@@ -125,21 +125,17 @@ impl VersionWaiters {
         let (waiter, woken) = oneshot::channel();
         let key = (version, self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let _registration = Registration(self, key);
-        self.lock().insert(key, waiter);
+        self.waiters.lock().insert(key, waiter);
         self.has_waiters.store(true, Ordering::SeqCst);
         if self.applied.load(Ordering::SeqCst) < version.get() {
             woken.await.expect("only `advance` takes the sender of a task that still waits");
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.0.lock().remove(&self.1);
+        self.0.waiters.lock().remove(&self.1);
     }
 }
 
@@ -170,6 +166,6 @@ mod tests {
     fn a_waiter_that_gives_up_leaves_nothing_behind() {
         let waiters = VersionWaiters::default();
         assert!(!is_ready(pin!(waiters.wait(Version::new(u64::MAX)))));
-        assert!(waiters.lock().is_empty());
+        assert!(waiters.waiters.lock().is_empty());
     }
 }

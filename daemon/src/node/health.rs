@@ -1,9 +1,10 @@
 //! Records the problems of a node, for its status and its metrics.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::client::{DamagedPart, Takeover};
 use quorumkv_replica::{Membership, Status, Timestamp};
@@ -83,7 +84,7 @@ impl Health {
 
     /// Whether there is a ZooKeeper session with a connection.
     pub(crate) fn has_zookeeper(&self) -> bool {
-        self.published.read().unwrap_or_else(PoisonError::into_inner).zookeeper == CONNECTED
+        self.published.read().zookeeper == CONNECTED
     }
 
     /// Records what the node is waiting for before it joins the protocol.
@@ -93,7 +94,7 @@ impl Health {
 
     /// The time since the state last held every commit that a leader had reported.
     pub(crate) fn since_caught_up(&self) -> Option<Duration> {
-        let published = self.published.read().unwrap_or_else(PoisonError::into_inner);
+        let published = self.published.read();
         let (status, now) = published.replica.as_ref()?;
         Some(now.since(status.fresh?))
     }
@@ -216,10 +217,10 @@ impl Health {
     }
 
     fn change(&self, change: impl FnOnce(&mut Published)) {
-        change(&mut self.published.write().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.published.write());
     }
 
     pub(super) fn published(&self) -> Published {
-        self.published.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.published.read().clone()
     }
 }

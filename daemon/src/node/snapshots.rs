@@ -1,9 +1,10 @@
 //! Keeps snapshots of the state for clients that read them page by page.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
 use quorumkv_state::View;
 
@@ -42,7 +43,7 @@ impl Open {
 impl ClientSnapshots {
     /// Keeps a snapshot for a user, and returns its number. Returns `None` if there are too many.
     pub(crate) fn keep(&self, view: Arc<View>, owner: Option<&str>) -> Option<u64> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.len() >= MAX_SNAPSHOTS {
             open.retain(|_, snapshot| !snapshot.is_finished && snapshot.is_current());
         }
@@ -60,7 +61,7 @@ impl ClientSnapshots {
 
     /// The snapshot with this number, if it is still kept, and belongs to this user.
     pub(crate) fn get(&self, number: u64, user: Option<&str>) -> Option<Arc<View>> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let snapshot = open.get_mut(&number)?;
         if mutant!(SnapshotOfAnotherUser => false, else snapshot.owner.as_deref() != user) {
             return None;
@@ -71,23 +72,19 @@ impl ClientSnapshots {
 
     /// A snapshot was read to its end.
     pub(crate) fn finish(&self, number: u64) {
-        if let Some(snapshot) = self.lock().get_mut(&number) {
+        if let Some(snapshot) = self.open.lock().get_mut(&number) {
             snapshot.is_finished = true;
         }
     }
 
     /// Drops idle snapshots.
     pub(crate) fn expire(&self) {
-        self.lock().retain(|_, snapshot| snapshot.is_current());
+        self.open.lock().retain(|_, snapshot| snapshot.is_current());
     }
 
     /// Drops all snapshots.
     pub(crate) fn close_all(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().clear();
     }
 }
 

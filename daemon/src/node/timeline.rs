@@ -1,9 +1,9 @@
 //! The elections, joins and restores that a node has seen since its start, for the console.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::Notice;
@@ -39,7 +39,7 @@ pub(crate) struct Timeline(Mutex<VecDeque<Milestone>>);
 
 impl Timeline {
     pub(crate) fn milestones(&self) -> Vec<Milestone> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 
     /// Records an event. `occasion` distinguishes it from others with the same words; the default is the time.
@@ -47,7 +47,7 @@ impl Timeline {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let id = format!("{node} {what} {}", occasion.unwrap_or(at_ms));
-        let mut milestones = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut milestones = self.0.lock();
         if milestones.iter().any(|known| known.id == id) {
             return;
         }

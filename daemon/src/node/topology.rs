@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::RwLock;
 use quorumkv_node::AddressBook;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::{TRANSACTIONS, VERSIONS};
@@ -103,7 +104,7 @@ impl Topology {
 
     /// The configurations of this node's log.
     pub(crate) fn configurations(&self) -> Arc<Configurations> {
-        Arc::clone(&self.configurations.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.configurations.read())
     }
 
     pub(super) fn set_configurations(&self, configurations: Configurations) {
@@ -112,7 +113,7 @@ impl Topology {
         let voters = configurations.latest.voters.len();
         // A node that knows no members yet does not miss them.
         self.majority.store(voters / 2 + usize::from(voters > 0), Ordering::Relaxed);
-        *self.configurations.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(configurations);
+        *self.configurations.write() = Arc::new(configurations);
     }
 
     /// The address of a member.
@@ -156,7 +157,7 @@ impl Topology {
 
     /// The link to a member has negotiated this protocol version.
     pub(crate) fn set_peer_protocol(&self, node: NodeId, protocol: u16) {
-        let mut older_peers = self.older_peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut older_peers = self.older_peers.write();
         if protocol >= VERSIONS.highest {
             older_peers.remove(&node);
         } else if older_peers.insert(node, protocol).is_none() {
@@ -172,14 +173,14 @@ impl Topology {
 
     /// Whether the last link to a node had a protocol version below this one.
     pub(crate) fn speaks_below(&self, node: NodeId, protocol: u16) -> bool {
-        let older_peers = self.older_peers.read().unwrap_or_else(PoisonError::into_inner);
+        let older_peers = self.older_peers.read();
         older_peers.get(&node).is_some_and(|&spoken| spoken < protocol)
     }
 
     /// Whether any member [speaks below](Self::speaks_below) this version.
     pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
         // Every response to an etcd client asks this, and the map is usually empty.
-        let older_peers = self.older_peers.read().unwrap_or_else(PoisonError::into_inner);
+        let older_peers = self.older_peers.read();
         older_peers
             .iter()
             .any(|(&node, &spoken)| spoken < protocol && self.configurations().latest.member(node).is_some())

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::{Hub, lock};
+use super::Hub;
 use crate::node::{Leadership, Service, Unavailable};
 
 /// A node whose state has not been up to date for this long serves no watches.
@@ -65,7 +65,7 @@ impl Hub {
             let has_leader = *leadership.borrow_and_update() != Leadership::Unknown
                 && !self.node.availability.is_cut_off();
             {
-                let mut since = lock(&self.leaderless_since);
+                let mut since = self.leaderless_since.lock();
                 *since = (!has_leader).then(|| since.unwrap_or_else(Instant::now));
             }
             if self.current_outage(true).is_some() {
@@ -81,7 +81,7 @@ impl Hub {
 
     fn current_outage(&self, requires_leader: bool) -> Option<Outage> {
         let is_leaderless =
-            || lock(&self.leaderless_since).is_some_and(|since| since.elapsed() >= MAX_LEADERLESS);
+            || self.leaderless_since.lock().is_some_and(|since| since.elapsed() >= MAX_LEADERLESS);
         match self.node.availability.check(Service::Full) {
             Ok(()) | Err(Unavailable::CutOff) if requires_leader && is_leaderless() => {
                 Some(Outage::Leaderless)

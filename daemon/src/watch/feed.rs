@@ -10,8 +10,8 @@ use quorumkv_watch::{DuplicateWatch, NoHistory, Output, Read, Stream, StreamId};
 use tokio::sync::{Mutex as AsyncMutex, Notify, oneshot};
 use tokio::task::{spawn_blocking, yield_now};
 
+use super::Hub;
 use super::history::StoredHistory;
-use super::{Hub, lock};
 use crate::fatal::die;
 use crate::node::{Node, unreadable};
 
@@ -49,23 +49,23 @@ impl Feed {
         after: Option<Version>,
         out: &mut Output,
     ) -> Result<(), DuplicateWatch> {
-        let bounds = lock(&self.hub.ring).bounds();
-        let mut stream = lock(&self.stream);
+        let bounds = self.hub.ring.lock().bounds();
+        let mut stream = self.stream.lock();
         self.hub.with_router(|router| stream.create(watch, filter, after, bounds, router, out))
     }
 
     pub(crate) fn cancel(&mut self, watch: WatchId) {
-        let mut stream = lock(&self.stream);
+        let mut stream = self.stream.lock();
         self.hub.with_router(|router| stream.cancel(watch, router));
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        lock(&self.stream).has_work()
+        self.stream.lock().has_work()
     }
 
     /// The stream, after its cursor has advanced over the versions that do not concern it.
     pub(crate) fn synced(&self) -> MutexGuard<'_, Stream> {
-        let mut stream = lock(&self.stream);
+        let mut stream = self.stream.lock();
         self.hub.with_router(|router| stream.sync(router));
         stream
     }
@@ -76,7 +76,7 @@ impl Feed {
         if old == version {
             return;
         }
-        let mut routing = lock(&self.hub.routing);
+        let mut routing = self.hub.routing.lock();
         if let Some(old) = old {
             routing.waiting.remove(&(old, self.id));
         }
@@ -95,9 +95,9 @@ impl Feed {
     /// Adds the next batch to the output. Returns whether it may have bytes that are not shared with the ring. After
     /// an error, or if the future is dropped early, the feed can only be dropped.
     pub(crate) async fn read(&mut self, out: &mut Output) -> Result<bool, HistoryError> {
-        let Some(read) = self.synced().next_read(&lock(&self.hub.ring)) else { return Ok(false) };
+        let Some(read) = self.synced().next_read(&self.hub.ring.lock()) else { return Ok(false) };
         if !read.needs_history() {
-            let Ok(()) = lock(&self.stream).deliver(&read, &NoHistory, out);
+            let Ok(()) = self.stream.lock().deliver(&read, &NoHistory, out);
             return Ok(false);
         }
         if read.events_in_ring().is_some_and(|events| events <= MAX_INLINE_EVENTS) {
@@ -143,7 +143,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.wake_at(None);
-        if self.reading.try_lock().is_ok() && self.hub.close_stream(&mut lock(&self.stream)) {
+        if self.reading.try_lock().is_ok() && self.hub.close_stream(&mut self.stream.lock()) {
             return;
         }
         // Neither a read of the disk nor a million watches may hold up this thread.
@@ -151,7 +151,7 @@ impl Drop for Feed {
             (Arc::clone(&self.hub), Arc::clone(&self.stream), Arc::clone(&self.reading));
         self.hub.node.tasks.spawn(async move {
             let _idle = reading.lock().await;
-            while !hub.close_stream(&mut lock(&stream)) {
+            while !hub.close_stream(&mut stream.lock()) {
                 yield_now().await;
             }
         });

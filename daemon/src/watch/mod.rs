@@ -6,10 +6,11 @@ mod feed;
 mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_node::budget::Budget;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, Version};
@@ -99,7 +100,7 @@ impl Hub {
 
     /// About this many of the newest events.
     pub(crate) fn newest(&self, events: usize) -> Excerpt {
-        lock(&self.ring).read_newest(events)
+        self.ring.lock().read_newest(events)
     }
 
     /// Routes new events, and wakes the streams that they concern. Events that arrive meanwhile form the next
@@ -120,7 +121,7 @@ impl Hub {
     /// With history, the ring only has to serve the streams that keep up, so its memory follows the rate of writes.
     async fn trim_ring(&self) {
         loop {
-            let applied = lock(&self.ring).applied();
+            let applied = self.ring.lock().applied();
             sleep(TRIM_INTERVAL).await;
             self.change_ring(|ring, _| ring.trim(applied, TRIMMED_RING_BYTES));
         }
@@ -128,12 +129,12 @@ impl Hub {
 
     /// Routes a bounded number of events.
     fn route(&self, woken: &mut Vec<Arc<Notify>>) {
-        let routed = lock(&self.routing).router.routed();
+        let routed = self.routing.lock().router.routed();
         let (excerpt, applied) = {
-            let ring = lock(&self.ring);
+            let ring = self.ring.lock();
             (ring.read_after(routed), ring.applied())
         };
-        let Routing { router, wakers, waiting } = &mut *lock(&self.routing);
+        let Routing { router, wakers, waiting } = &mut *self.routing.lock();
         router.route(&excerpt, |stream| woken.push(Arc::clone(&wakers[&stream])));
         while let Some(&(version, stream)) = waiting.first()
             && version <= router.routed()
@@ -150,8 +151,8 @@ impl Hub {
         // The stream counts before it reads the ring, so whoever appends later sees it.
         self.streams.fetch_add(1, Ordering::Relaxed);
         self.node.metrics.watches.streams.inc();
-        let applied = lock(&self.ring).applied();
-        let mut routing = lock(&self.routing);
+        let applied = self.ring.lock().applied();
+        let mut routing = self.routing.lock();
         let stream = Stream::open(&mut routing.router, applied, BATCH_BYTES);
         routing.wakers.insert(stream.id(), waker);
         stream
@@ -159,7 +160,7 @@ impl Hub {
 
     /// Frees some watches of a stream. Returns true when it is closed.
     fn close_stream(&self, stream: &mut Stream) -> bool {
-        let mut routing = lock(&self.routing);
+        let mut routing = self.routing.lock();
         let is_closed = stream.close(&mut routing.router);
         self.node.metrics.watches.watches.set(routing.router.watches() as u64);
         if is_closed {
@@ -171,7 +172,7 @@ impl Hub {
     }
 
     fn with_router<T>(&self, action: impl FnOnce(&mut Router) -> T) -> T {
-        let router = &mut lock(&self.routing).router;
+        let router = &mut self.routing.lock().router;
         let result = action(router);
         self.node.metrics.watches.watches.set(router.watches() as u64);
         result
@@ -179,7 +180,7 @@ impl Hub {
 
     /// Changes the ring, given its capacity, and has the change routed.
     fn change_ring(&self, change: impl FnOnce(&mut Ring, usize)) {
-        let mut ring = lock(&self.ring);
+        let mut ring = self.ring.lock();
         let has_streams = self.streams.load(Ordering::Relaxed) > 0;
         change(&mut ring, if has_streams { RING_BYTES } else { IDLE_RING_BYTES });
         self.node.metrics.watches.ring_bytes.set(ring.memory() as u64);
@@ -207,9 +208,4 @@ impl ApplyObserver for Hub {
         let settings = self.node.state().settings();
         self.change_ring(|ring, _| ring.reset(snapshot.version, settings));
     }
-}
-
-/// A panic ends the process, so poisoning can be ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

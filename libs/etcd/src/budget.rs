@@ -1,9 +1,10 @@
 //! Bounds on memory that calls share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// A number of bytes for a node, or for one of its connections.
@@ -56,7 +57,7 @@ impl Budget {
 
     /// Whether a share is waiting, or one was refused within this time.
     pub(crate) fn is_short(&self, within: Duration) -> bool {
-        let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = *self.refused.lock();
         self.awaited.load(SeqCst) || refused.is_some_and(|at| at.elapsed() < within)
     }
 
@@ -90,7 +91,7 @@ impl Budget {
         {
             return true;
         }
-        *self.refused.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.refused.lock() = Some(Instant::now());
         false
     }
 

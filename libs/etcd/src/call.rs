@@ -1,11 +1,12 @@
 //! What a handler sees of a call, whether it came by gRPC or as JSON.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 
 pub use crate::budget::Share;
 use crate::budget::{Account, Budget};
@@ -81,11 +82,11 @@ impl Call {
 
     /// Keeps the share for the response of a unary call until that is written. It replaces an earlier one.
     pub fn hold(&self, share: Share) {
-        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(share);
+        *self.held.lock() = Some(share);
     }
 
     pub(crate) fn take_held(&mut self) -> Option<Share> {
-        self.held.get_mut().unwrap_or_else(PoisonError::into_inner).take()
+        self.held.get_mut().take()
     }
 }
 

@@ -2,9 +2,10 @@
 //! a stranger does not learn the id of the cluster.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::hello::{HelloError, HelloReply, Limits, Role, Welcome, negotiate};
 use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
@@ -229,7 +230,7 @@ impl<H: PeerHandler> PeerListener<H> {
     }
 
     fn log_refusal(&self, address: SocketAddr, reason: &str) {
-        let logged = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+        let logged = self.refusals.lock().next(Instant::now());
         if let Some(suppressed) = logged {
             tracing::warn!(%address, suppressed, "refused a connection: {reason}");
         }

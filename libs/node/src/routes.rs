@@ -1,9 +1,10 @@
 //! Sends messages to the other members over the right connections.
 
 use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::RwLock;
 use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
@@ -116,7 +117,7 @@ impl<P: Payload> Routes<P> {
     /// Sends a message without waiting.
     pub fn send(&self, message: Outgoing<P>) {
         let Outgoing { to, mut envelope } = message;
-        let connections = self.connections();
+        let connections = self.connections.read();
         if envelope.body.is_reply() {
             let connection = take_connection(&mut envelope);
             let sender = connections
@@ -147,22 +148,14 @@ impl<P: Payload> Routes<P> {
                 .take()
                 .unwrap_or_else(|| Arc::new(SharedBody { message: body, encoded: OnceLock::new() }));
             shared = is_repeated.then(|| Arc::clone(&body));
-            queue(to, self.connections().requests.get(&to), OutgoingFrame::Shared { correlation, body });
+            queue(to, self.connections.read().requests.get(&to), OutgoingFrame::Shared { correlation, body });
         }
-    }
-
-    fn connections(&self) -> RwLockReadGuard<'_, Connections<P>> {
-        self.connections.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// From now on, requests to the node go over this connection, until it ends.
     pub fn connect(self: &Arc<Self>, node: NodeId) -> (Outbound<P>, Receiver<OutgoingFrame<P>>) {
         let (sender, requests) = channel(QUEUED_MESSAGES);
-        self.connections
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .requests
-            .insert(node, sender.clone());
+        self.connections.write().requests.insert(node, sender.clone());
         (Outbound { routes: Arc::clone(self), node, sender }, requests)
     }
 
@@ -170,7 +163,7 @@ impl<P: Payload> Routes<P> {
     /// there are more connections than members ever need.
     pub fn accept(self: &Arc<Self>, node: NodeId) -> Option<(Inbound<P>, Receiver<OutgoingFrame<P>>)> {
         let (sender, replies) = channel(QUEUED_MESSAGES);
-        let mut connections = self.connections.write().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.write();
         if connections.replies.len() >= MAX_INBOUND {
             return None;
         }
@@ -194,7 +187,7 @@ pub struct Outbound<P = Mutation> {
 
 impl<P> Drop for Outbound<P> {
     fn drop(&mut self) {
-        let requests = &mut self.routes.connections.write().unwrap_or_else(PoisonError::into_inner).requests;
+        let requests = &mut self.routes.connections.write().requests;
         if requests.get(&self.node).is_some_and(|sender| sender.same_channel(&self.sender)) {
             requests.remove(&self.node);
         }
@@ -220,7 +213,7 @@ impl<P> Inbound<P> {
 
 impl<P> Drop for Inbound<P> {
     fn drop(&mut self) {
-        let mut connections = self.routes.connections.write().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.routes.connections.write();
         connections.replies.remove(&self.connection);
     }
 }

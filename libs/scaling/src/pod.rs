@@ -1,9 +1,10 @@
 //! What the tasks of a server share about its pod.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Membership, Status};
@@ -213,6 +214,6 @@ impl Pod {
     }
 
     fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.0.observations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.observations.lock()
     }
 }

@@ -8,9 +8,9 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_wal::FreeSpace;
 use rustix::fs::FallocateFlags;
 
@@ -111,7 +111,7 @@ impl DiskSpace {
 
     /// Measures the disk, on which `least` bytes must be free for puts.
     pub(crate) fn status(&self, least: u64) -> io::Result<DiskStatus> {
-        let reserve = self.reserve();
+        let reserve = self.reserve.lock();
         let free = FreeSpace::of(&self.directory)?;
         let shortage = if free.inodes < INODES_FOR_PUTS {
             Some(Shortage::Inodes)
@@ -195,7 +195,7 @@ impl DiskSpace {
     /// Refills the reserve if there is space for it, and probes for a quota.
     pub(crate) fn refresh(&self) {
         let free = self.free();
-        let (probe_due, refill_due) = &mut *self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let (probe_due, refill_due) = &mut *self.due.lock();
         let now = Instant::now();
         let is_probe_due = now >= *probe_due;
         if self.claims.load(Ordering::Relaxed) > 0 || (self.is_tight() && !is_probe_due) {
@@ -211,7 +211,7 @@ impl DiskSpace {
             return;
         }
         *probe_due = now + PROBE_INTERVAL;
-        let is_used = self.reserve().is_used();
+        let is_used = self.reserve.lock().is_used();
         let required = self.required_bytes.load(Ordering::Relaxed).max(2 * MIN_FREE_BYTES);
         if !self.has_hit_quota() {
             // A file system that has no reserve may be unable to allocate.
@@ -237,7 +237,7 @@ impl DiskSpace {
         let free = self.free();
         // A large flush needs more than the usual inodes, and has returned them by now.
         if (MIN_FREE_INODES..RESERVED_INODES).contains(&free.inodes)
-            && self.reserve().release_inode().unwrap_or(false)
+            && self.reserve.lock().release_inode().unwrap_or(false)
         {
             return;
         }
@@ -248,7 +248,7 @@ impl DiskSpace {
 
     /// The size of the reserve in bytes.
     pub(crate) fn held(&self) -> u64 {
-        self.reserve().bytes()
+        self.reserve.lock().bytes()
     }
 
     fn has_hit_quota(&self) -> bool {
@@ -257,11 +257,7 @@ impl DiskSpace {
 
     /// Whether space has run out, and has not come back yet.
     fn is_tight(&self) -> bool {
-        self.has_hit_quota() || self.reserve().is_used()
-    }
-
-    fn reserve(&self) -> MutexGuard<'_, Reserve> {
-        self.reserve.lock().unwrap_or_else(PoisonError::into_inner)
+        self.has_hit_quota() || self.reserve.lock().is_used()
     }
 
     /// What the file system reports; the highest numbers if that is unknown.
@@ -280,7 +276,7 @@ impl DiskSpace {
     /// Whether a new file of this size can be allocated. Errors other than a lack of space prove nothing.
     fn can_allocate(&self, bytes: u64) -> bool {
         // Two probes at once would take each other's space.
-        let _one_at_a_time = self.reserve();
+        let _one_at_a_time = self.reserve.lock();
         let allocate = |file| Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes.max(1))?);
         let allocated = tempfile::tempfile_in(&self.directory).and_then(allocate);
         !allocated.is_err_and(|error| quorumkv_wal::is_out_of_space(&error))
@@ -290,8 +286,8 @@ impl DiskSpace {
     fn release_until(&self, is_enough: impl Fn() -> bool) -> bool {
         loop {
             let released = match self.free().inodes < MIN_FREE_INODES {
-                true => self.reserve().release_inode(),
-                false => self.reserve().release_bytes(),
+                true => self.reserve.lock().release_inode(),
+                false => self.reserve.lock().release_bytes(),
             };
             match released {
                 Ok(true) if is_enough() => return true,
@@ -306,16 +302,16 @@ impl DiskSpace {
     }
 
     fn refill(&self) -> io::Result<()> {
-        let missing = self.reserve().missing_bytes();
-        let is_used = self.reserve().is_used();
+        let missing = self.reserve.lock().missing_bytes();
+        let is_used = self.reserve.lock().is_used();
         let needed = missing + 2 * MIN_FREE_BYTES;
         if missing > 0 && self.has(needed) {
-            self.reserve().refill_bytes(missing)?;
+            self.reserve.lock().refill_bytes(missing)?;
         } else if missing > RELEASE_BYTES && is_used && self.has(RELEASE_BYTES + MIN_FREE_BYTES * 5 / 4) {
             // Other programs could take the free space before the deletes arrive.
-            self.reserve().refill_bytes(RELEASE_BYTES)?;
+            self.reserve.lock().refill_bytes(RELEASE_BYTES)?;
         }
-        let mut reserve = self.reserve();
+        let mut reserve = self.reserve.lock();
         let missing = RESERVED_INODES.saturating_sub(reserve.inodes());
         if missing > 0 && reserve.bytes() > 0 && self.free().inodes >= missing + INODES_FOR_PUTS {
             reserve.refill_inodes()?;
@@ -332,20 +328,20 @@ mod tests {
     fn the_reserve_is_aborted_in_steps_and_made_whole_again() {
         let directory = tempfile::tempdir().expect("a directory");
         let space = DiskSpace::new(directory.path(), 40 << 20);
-        assert!(!space.reserve().is_used(), "there is none yet");
+        assert!(!space.reserve.lock().is_used(), "there is none yet");
         space.refresh();
-        assert_eq!((space.held(), space.reserve().is_used()), (40 << 20, false));
+        assert_eq!((space.held(), space.reserve.lock().is_used()), (40 << 20, false));
         let steps = std::iter::from_fn(|| {
-            let is_released = space.reserve().release_bytes().expect("the disk works");
+            let is_released = space.reserve.lock().release_bytes().expect("the disk works");
             is_released.then(|| space.held() >> 20)
         });
         assert_eq!(steps.collect::<Vec<_>>(), [24, 8, 0]);
-        assert!(space.reserve().is_used());
+        assert!(space.reserve.lock().is_used());
         // The next process knows it too.
         let space = DiskSpace::new(directory.path(), 40 << 20);
-        assert!(space.reserve().is_used());
+        assert!(space.reserve.lock().is_used());
         space.refresh();
-        assert_eq!((space.held(), space.reserve().is_used()), (40 << 20, false));
+        assert_eq!((space.held(), space.reserve.lock().is_used()), (40 << 20, false));
         assert!(space.suffices() && space.held() == 40 << 20, "nothing is given up while there is room");
     }
 
@@ -382,9 +378,9 @@ mod tests {
                 Disk::mount(&directory.path().join("disk")).expect("a disk: that needs root and /dev/fuse");
             File::create(disk.path().join(RESERVE)).expect("what an interrupted process left");
             let space = DiskSpace::new(disk.path(), 40 << 20);
-            assert!(space.reserve().is_used());
+            assert!(space.reserve.lock().is_used());
             space.refresh();
-            assert!(!space.reserve().is_used());
+            assert!(!space.reserve.lock().is_used());
             assert_eq!(fs::read_dir(disk.path()).expect("it can be listed").count(), 0);
         }
     }

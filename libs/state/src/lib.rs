@@ -54,9 +54,10 @@ mod tests;
 
 use std::borrow::Borrow;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
@@ -223,7 +224,7 @@ impl State {
     /// # Panics
     /// As for [`apply`](Self::apply).
     pub fn gather<E: Borrow<Entry>>(&self, entries: &[E]) -> Fill {
-        let _writer = self.shared.lock_writer();
+        let _writer = self.shared.writer.lock();
         self.shared.gather(entries)
     }
 
@@ -321,7 +322,7 @@ impl State {
     /// # Errors
     /// The storage failed, and the process must exit.
     pub fn begin_with(&self, first: &Configuration) -> Result<(), ApplyError> {
-        let _writer = self.shared.lock_writer();
+        let _writer = self.shared.writer.lock();
         self.store().begin_with(first)
     }
 
@@ -422,7 +423,7 @@ impl State {
 
 impl Shared {
     fn store(&self) -> Arc<Store> {
-        Arc::clone(&self.store.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.store.read())
     }
 
     /// Applies entries in memory. The caller holds the writer's lock.
@@ -438,11 +439,6 @@ impl Shared {
     fn adopt_settings_and_users(&self, store: &Store) {
         self.has_settings.fetch_or(store.settings() != ClusterSettings::default(), Ordering::Release);
         self.access.replace(store.take_access());
-    }
-
-    /// The lock guards no data of its own, so poisoning can be ignored.
-    fn lock_writer(&self) -> std::sync::MutexGuard<'_, ()> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of a new database, unique since the state was opened.

@@ -1,7 +1,6 @@
 //! Paces the work that frees space: expiry of compacted history, merges, cleaning and checkpoints
 //! (docs/design/store.md#maintenance).
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -118,7 +117,7 @@ impl Shared {
     /// Does maintenance in proportion to what was moved since the last call. Returns whether more is due.
     pub(crate) fn clean(&self) -> Result<bool, ApplyError> {
         let store = self.store();
-        let mut pacer = store.pacer().lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pacer = store.pacer().lock();
         let moved_bytes = store.take_moved_bytes();
         let pace = pacer.pace(&store, moved_bytes, self.space.is_full());
         if let Some(mark) = pacer.due_mark(&store, pace) {

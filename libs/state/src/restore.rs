@@ -1,6 +1,6 @@
 //! Restores the state from another node. The snapshot is stored beside the state, and then replaces it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorumkv_protocol::EntryId;
@@ -158,7 +158,7 @@ impl Staging {
         if next.is_some() {
             return Err(InstallError::Incomplete);
         }
-        let writer = shared.lock_writer();
+        let writer = shared.writer.lock();
         let applied = shared.store().applied();
         if identity.version < applied.version {
             return Err(InstallError::Behind { snapshot: identity.version, applied: applied.version });
@@ -173,7 +173,7 @@ impl Staging {
         shared.state_dir.switch_current().map_err(InstallError::Switch)?;
         after(Step::Switched);
         shared.adopt_settings_and_users(&store);
-        let mut current = shared.store.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = shared.store.write();
         let old = std::mem::replace(&mut *current, store);
         drop(current);
         old.directory().remove_on_drop(true);

@@ -16,7 +16,7 @@ impl State {
     pub fn skip_to(&self, version: Version) -> Result<(), PersistError> {
         let applied = self.persist()?;
         assert!(version >= applied.version, "version {version} is before {applied}");
-        let _writer = self.shared.lock_writer();
+        let _writer = self.shared.writer.lock();
         let (store, skipped) = (self.store(), EntryId::new(applied.epoch, version));
         store.write(store.database().edit(), skipped, store.ledger()).map_err(ApplyError::from)?;
         store.continue_after(skipped);

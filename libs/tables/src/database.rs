@@ -8,9 +8,10 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 use ahash::RandomState;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorumkv_mutants::mutant;
 
 use crate::context::Context;
@@ -182,14 +183,14 @@ impl Database {
             writer.backlog.written_bytes += if table.publish() { table.length.into() } else { 0 };
         }
         writer.backlog.is_dirty = true;
-        *self.layout.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        *self.layout.write() = Arc::new(new);
         drop(old);
         writer.remove_unused();
         Ok(result)
     }
 
     fn layout(&self) -> Arc<Layout> {
-        Arc::clone(&self.layout.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.layout.read())
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {

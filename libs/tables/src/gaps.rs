@@ -1,9 +1,9 @@
 //! Remembers ranges that have only tombstones, as the head of a queue does, so that only one scan walks through each.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of gaps that are kept. Each commit checks them all.
 const MAX_GAPS: usize = 256;
@@ -40,6 +40,6 @@ impl Gaps {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Gap>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -8,11 +8,12 @@
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_wal::{Batch, Epoch, Log, Mark, Options, Record, Writer};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -66,7 +67,7 @@ fn serve(port: u16, directory: &str, others: &[&str]) -> Result<(), Failure> {
         let mut stream = stream?;
         stream.set_nodelay(true)?;
         stream.write_all(&version.to_be_bytes())?;
-        *client.lock().unwrap_or_else(PoisonError::into_inner) = Some(stream.try_clone()?);
+        *client.lock() = Some(stream.try_clone()?);
         take(stream, &mut version, &mut writer, &mut followers)?;
     }
     Ok(())
@@ -115,7 +116,7 @@ fn confirm(positions: &Receiver<(usize, u64)>, nodes: usize, client: &Client) {
         let majority = sorted[(nodes - 1) / 2];
         if majority > confirmed {
             confirmed = majority;
-            if let Some(stream) = &mut *client.lock().unwrap_or_else(PoisonError::into_inner) {
+            if let Some(stream) = &mut *client.lock() {
                 // It may have disconnected.
                 let _ = stream.write_all(&confirmed.to_be_bytes());
             }

@@ -7,10 +7,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::disk::{Disk, IoError, SPACE_RETRY, SpaceWait};
 use crate::segment::{PartialSpare, Segment, Spare, prepare_spare, reuse, spare_path, used_path};
@@ -133,7 +135,7 @@ impl Housekeeper {
             }
             (tasks.spare_wanted, tasks.spare_awaited) = (true, true);
             self.state.changed.notify_all();
-            tasks = self.state.changed.wait(tasks).unwrap_or_else(PoisonError::into_inner);
+            self.state.changed.wait(&mut tasks);
         }
     }
 
@@ -221,7 +223,7 @@ impl Worker {
     }
 
     fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     fn stop(&self) {
@@ -262,7 +264,7 @@ impl Worker {
             if tasks.spare_wanted && tasks.spares.is_empty() && tasks.spare_failed.is_none() {
                 return Task::Prepare;
             }
-            tasks = self.changed.wait(tasks).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut tasks);
         }
     }
 
@@ -283,7 +285,7 @@ impl Worker {
                     }
                     return;
                 }
-                drop(self.changed.wait_timeout(tasks, SPACE_RETRY));
+                self.changed.wait_for(&mut tasks, SPACE_RETRY);
                 return;
             }
             Ok(Some(spare)) => {
@@ -316,13 +318,12 @@ impl Worker {
     /// Pauses for a moment if there is time, to yield the disk to the log. The spare must be ready when the
     /// last segment is half full. Returns whether to continue.
     fn should_continue(&self, written: u64) -> bool {
-        let tasks = self.lock();
+        let mut tasks = self.lock();
         let is_urgent = tasks.spare_awaited || !tasks.trimmed.is_empty();
         if tasks.stop || is_urgent || written < self.filled.load(Ordering::Relaxed).saturating_mul(2) {
             return !tasks.stop;
         }
-        let waited = self.changed.wait_timeout(tasks, WRITE_PAUSE);
-        let (tasks, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_for(&mut tasks, WRITE_PAUSE);
         !tasks.stop
     }
 

@@ -1,7 +1,8 @@
 //! The bounded queue between the submitting thread and the writing thread.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// An item with its size in bytes.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ impl<I> Queue<I> {
             match state.capacity(bytes, self.max_items, self.max_bytes) {
                 Capacity::Full => {
                     state.producer_waits = true;
-                    state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                    self.changed.wait(&mut state);
                 }
                 capacity => return capacity,
             }
@@ -109,7 +110,7 @@ impl<I> Queue<I> {
                 return None;
             }
             state.consumer_waits = true;
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         let mut taken = Vec::new();
         let mut sum = 0;
@@ -146,7 +147,7 @@ impl<I> Queue<I> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<I>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

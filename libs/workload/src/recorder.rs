@@ -1,8 +1,8 @@
 //! The history that all clients of a workload write to.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_history::transactional::{Batch, Call, Event, History, Period, Reply, Request, Watch};
 
 pub(crate) struct Recorder {
@@ -88,6 +88,6 @@ impl Recorder {
 
     fn history(&self) -> MutexGuard<'_, History> {
         // Nothing panics while the lock is held.
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }

@@ -1,10 +1,11 @@
 //! How a program identifies itself to ZooKeeper, and which znodes it owns.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use quorumkv_secure::{Mode, Secret, Security};
 use sha1::{Digest, Sha1};
 use zookeeper_client::{Acl, AuthId, Permission};
@@ -72,11 +73,11 @@ impl Access {
     /// Why the last attempt to get a session has failed; `None` if it has succeeded.
     #[must_use]
     pub fn last_error(&self) -> Option<String> {
-        self.0.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.last_error.lock().clone()
     }
 
     pub(crate) fn set_last_error(&self, error: Option<String>) {
-        *self.0.last_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        *self.0.last_error.lock() = error;
     }
 
     pub(crate) fn security(&self) -> &Security {
@@ -93,11 +94,11 @@ impl Access {
 
     /// Whether an earlier session has given all owned znodes this ACL.
     pub(crate) fn has_claimed(&self, acl: &[Acl]) -> bool {
-        *self.0.claimed.lock().unwrap_or_else(PoisonError::into_inner) == acl
+        *self.0.claimed.lock() == acl
     }
 
     pub(crate) fn set_claimed(&self, acl: &[Acl]) {
-        *self.0.claimed.lock().unwrap_or_else(PoisonError::into_inner) = acl.to_vec();
+        *self.0.claimed.lock() = acl.to_vec();
     }
 }
 

@@ -1,7 +1,8 @@
 //! Estimates ZooKeeper's latency, and derives timeouts from it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// The longest wait for one answer.
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -78,11 +79,11 @@ impl LatencyEstimator {
     }
 
     fn measured(&self) -> Estimate {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     fn change(&self, change: impl FnOnce(&mut Estimate)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.0.lock());
     }
 }
 

@@ -1,10 +1,11 @@
 //! The logins of a connection, the ACL of the znodes that it creates, and the change of existing ACLs.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use quorumkv_secure::Secret;
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
@@ -59,14 +60,14 @@ impl Ownership {
     pub(crate) async fn log_in(&self, client: &Client) -> Result<(), ZkError> {
         let secrets = self.access.security().zookeeper_secrets();
         for secret in &secrets {
-            let logins = || self.logins.lock().unwrap_or_else(PoisonError::into_inner);
+            let logins = || self.logins.lock();
             if !logins().iter().any(|known| known.expose() == secret.expose()) {
                 client.auth(SCHEME, &credentials(secret)).await?;
                 logins().push(secret.clone());
             }
         }
         if self.access.is_private() && (self.access.owned().is_some() || !self.is_root_open(client).await?) {
-            *self.private.lock().unwrap_or_else(PoisonError::into_inner) = Some(private_acl(&secrets).into());
+            *self.private.lock() = Some(private_acl(&secrets).into());
         }
         Ok(())
     }
@@ -84,7 +85,7 @@ impl Ownership {
     /// Read it on the client's thread, just before the request is sent. A znode then has the latest ACL, or
     /// exists before the pass that changes the ACLs.
     pub(crate) fn private_acl(&self) -> Option<Arc<[Acl]>> {
-        self.private.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.private.lock().clone()
     }
 
     /// Creates a znode, and returns its sequence number.

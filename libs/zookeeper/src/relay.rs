@@ -9,9 +9,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorumkv_secure::{Secret, Security, Stream};
 use subtle::ConstantTimeEq;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes};
@@ -102,7 +103,7 @@ impl Relay {
 
     /// Why the connection to the server has failed. The client sees only that its own was closed.
     pub(crate) fn take_failure(&self) -> Option<io::Error> {
-        self.shared.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.shared.failure.lock().take()
     }
 }
 
@@ -122,7 +123,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
             };
             drop(permit);
             if let Err(error) = shared.forward(&mut client, &opening).await {
-                *shared.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *shared.failure.lock() = Some(error);
             }
         });
     }
@@ -146,7 +147,7 @@ impl Shared {
 
     async fn forward(&self, client: &mut TcpStream, opening: &[u8]) -> io::Result<()> {
         client.set_nodelay(true)?;
-        let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let first = self.first.lock().take();
         let mut server = match first {
             Some(server) => server,
             None => self.upstream.connect().await?,

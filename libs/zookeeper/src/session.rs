@@ -22,9 +22,10 @@
 //!   resumed otherwise.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -186,7 +187,7 @@ impl Session {
     /// which is never. The client then connects again and hears that the session has expired, which is as
     /// good.
     pub async fn close(self, deadline: Instant) -> bool {
-        if let Some(handle) = self.0.client.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(handle) = self.0.client.lock().take() {
             handle.holder.abort();
         }
         let mut state = self.0.state.clone();
@@ -212,7 +213,7 @@ impl Session {
     where
         Request: Future<Output = Result<T, ZkError>> + Send + 'static,
     {
-        let client = match self.0.client.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+        let client = match self.0.client.lock().as_ref() {
             Some(handle) if !self.is_broken() => handle.client.clone(),
             _ => return Err(OperationError::Closed),
         };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_client::{Client, Members, NodeId, NodeRole, NodeStatus};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -187,20 +188,20 @@ impl Cluster {
     /// How nodes have exited on their own, with counts.
     #[must_use]
     pub fn ends(&self) -> BTreeMap<String, u64> {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.ends.lock().clone()
     }
 
     /// The problems of the nodes: exits and identity changes that no fault explains.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        let problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
+        let problems = self.problems.lock();
         let times = |count| if count > 1 { format!(" ({count} times)") } else { String::new() };
         problems.iter().map(|(problem, &count)| format!("{problem}{}", times(count))).collect()
     }
 
     /// Records a problem.
     pub(crate) fn report_problem(&self, problem: String) {
-        *self.problems.lock().unwrap_or_else(PoisonError::into_inner).entry(problem).or_default() += 1;
+        *self.problems.lock().entry(problem).or_default() += 1;
     }
 
     /// Records that a fault is about to remove a node, which may then exit for that reason.
@@ -212,7 +213,7 @@ impl Cluster {
     /// cite that segment.
     pub fn damage(&self, number: usize, segment: &str) {
         self.slots()[number].may_be_another = true;
-        let mut flipped = self.flipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flipped = self.flipped.lock();
         flipped.push((number, segment.to_owned()));
     }
 
@@ -223,7 +224,7 @@ impl Cluster {
 
     /// The segments of a node that were ever corrupted.
     pub(crate) fn damaged(&self, number: usize) -> Vec<String> {
-        let flipped = self.flipped.lock().unwrap_or_else(PoisonError::into_inner);
+        let flipped = self.flipped.lock();
         flipped.iter().filter(|(node, _)| *node == number).map(|(_, name)| name.clone()).collect()
     }
 
@@ -280,7 +281,7 @@ impl Cluster {
         if !is_explained {
             self.report_problem(format!("n{number} exited unexpectedly: {how}"));
         }
-        *self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(how).or_default() += 1;
+        *self.ends.lock().entry(how).or_default() += 1;
     }
 
     /// The last message of a node since it was started, without names.
@@ -330,7 +331,7 @@ impl Cluster {
     }
 
     fn slots(&self) -> MutexGuard<'_, Vec<Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::sync::Mutex;
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use quorumkv_client::NodeId;
 use quorumkv_protocol::frame::{self, FrameDecoder, HELLO_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};
@@ -67,8 +67,8 @@ impl Links {
         self.cuts.send_modify(Cuts::clear);
     }
 
-    fn ids(&self) -> std::sync::MutexGuard<'_, HashMap<usize, NodeId>> {
-        self.ids.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn ids(&self) -> parking_lot::MutexGuard<'_, HashMap<usize, NodeId>> {
+        self.ids.lock()
     }
 }
 

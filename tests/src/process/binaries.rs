@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 
 use crate::command::run;
 
@@ -69,7 +69,7 @@ pub fn example_directory(names: &[&str]) -> Result<PathBuf> {
 /// Finds the program `name`, building its whole group if needed. Cargo's lock serialises concurrent builds.
 fn find(name: &str, group: &[Program]) -> Result<PathBuf> {
     static FOUND: Mutex<BTreeMap<&str, PathBuf>> = Mutex::new(BTreeMap::new());
-    let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut found = FOUND.lock();
     found.extend(group.iter().filter_map(|&(name, variable)| Some((name, env::var_os(variable)?.into()))));
     if !found.contains_key(name) {
         let missing: Vec<&str> =

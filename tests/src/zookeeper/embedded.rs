@@ -1,9 +1,9 @@
 //! This workspace's own keeper in ZooKeeper's place: one `keeperd` process, or an ensemble of them.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Result, ensure};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 
 use super::servers::Servers;
@@ -40,7 +40,7 @@ impl Embedded {
     }
 
     fn keeper(&self, i: usize) -> MutexGuard<'_, Keeperd> {
-        self.keepers[i].lock().unwrap_or_else(PoisonError::into_inner)
+        self.keepers[i].lock()
     }
 
     /// Applies an action to each of these servers.

@@ -1,11 +1,12 @@
 //! Clients that send a request, wait for the response, and send the next one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -51,7 +52,7 @@ type Latencies = Arc<Mutex<Histogram<u64>>>;
 
 fn lock(latencies: &Latencies) -> MutexGuard<'_, Histogram<u64>> {
     // Nothing panics while the lock is held.
-    latencies.lock().unwrap_or_else(PoisonError::into_inner)
+    latencies.lock()
 }
 
 /// The latencies of one client.

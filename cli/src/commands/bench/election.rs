@@ -1,10 +1,11 @@
 //! Measures how long no client can write when the leader stops, and how that time is spent.
 
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_client::{Client, Epoch, NodeRole, Takeover};
 use serde::Serialize;
 use tokio::task::AbortHandle;
@@ -241,7 +242,7 @@ impl Drop for Writer {
 
 /// Nothing panics while this lock is held, so a poisoned one is still sound.
 fn lock(gaps: &Mutex<Gaps>) -> MutexGuard<'_, Gaps> {
-    gaps.lock().unwrap_or_else(PoisonError::into_inner)
+    gaps.lock()
 }
 
 /// The rounds of one method of stopping the leader.

@@ -1,11 +1,12 @@
 //! Clients that send requests, and record their responses.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_client::{Client, Consistency, GetOptions, ReadError, Version, WriteError, Written};
 use quorumkv_history::{Action, Operation, Outcome};
 use tokio::time::{sleep, sleep_until};
@@ -147,7 +148,7 @@ fn record_answer(record: &Shared, returned: Option<u64>, outcome: Outcome, error
 
 /// Nothing panics while these locks are held, so a poisoned one is still sound.
 pub(super) fn lock(record: &Shared) -> MutexGuard<'_, Record> {
-    record.lock().unwrap_or_else(PoisonError::into_inner)
+    record.lock()
 }
 
 /// The next operation. No other operation writes this value to any key of the run.

@@ -3,8 +3,9 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{AccessTable, Denial, Identity, Proof, Requires, Right, Rights, Whoami};
 use quorumkv_protocol::client::{Failure, Response};
@@ -251,7 +252,7 @@ impl Session {
 
     /// The user's rights, brought up to date.
     fn current_rights(&self) -> Option<MutexGuard<'_, CurrentRights>> {
-        let mut current = self.shared.current.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.shared.current.as_ref()?.lock();
         if mutant!(RightsKeptFromLogin => false, else current.sources.have_changed()) {
             current.update(&self.shared.node);
         }

@@ -1,8 +1,9 @@
 //! The client of one connection.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -87,12 +88,12 @@ impl Peer {
 
     /// The user of a token, if it is the last one that was valid on this connection.
     pub(crate) fn remembered(&self, token: &Presented) -> Option<Arc<User>> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         last.as_ref().filter(|user| user.has_presented(token)).cloned()
     }
 
     pub(crate) fn remember(&self, user: &Arc<User>) {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(user));
+        *self.last.lock() = Some(Arc::clone(user));
         self.note_login();
     }
 }

@@ -1,8 +1,9 @@
 //! A user who has logged in, and what that user's password is checked against.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_secure::scram::{Hash, Verifier};
@@ -78,7 +79,7 @@ impl User {
         address: SocketAddr,
     ) -> Result<CurrentRights, Status> {
         let (table, file) = (accounts.table()?, accounts.security().users());
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if let Some(known) = &*known
             && mutant!(EtcdLoginOutlivesChange => true, else known.table.as_ptr() == Arc::as_ptr(&table))
             // Only a node without the file has no users there, and its empty value has no fixed address.

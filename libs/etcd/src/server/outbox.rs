@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
+use parking_lot::Mutex;
 
 use super::chunk::{Backlog, Chunk, Encoding, OVERHEAD_BYTES, settle};
 use super::connection::Slot;
@@ -54,7 +55,7 @@ impl Outbox {
         }
         let data = self.encoding.encode(message, length, gateway::RESULT_LINE).await?;
         settle(&mut share, connection, data.len() + OVERHEAD_BYTES)?;
-        self.queue().push_back(Chunk::of_stream(data, &self.backlog, share));
+        self.queue.lock().push_back(Chunk::of_stream(data, &self.backlog, share));
         Ok(())
     }
 
@@ -69,10 +70,6 @@ impl Outbox {
             bytes.map_or(Poll::Pending, Poll::Ready)
         })
         .await
-    }
-
-    fn queue(&self) -> std::sync::MutexGuard<'_, VecDeque<Chunk>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -93,12 +90,12 @@ impl Outflow {
 
     /// Runs the handler until it has sent something or has ended.
     pub(super) fn poll_started(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.outbox.queue().is_empty()
+        if self.outbox.queue.lock().is_empty()
             && let Some(handler) = &mut self.handler
         {
             match handler.poll_unpin(cx) {
                 Poll::Ready(outcome) => (self.handler, self.error) = (None, outcome.err()),
-                Poll::Pending if self.outbox.queue().is_empty() => return Poll::Pending,
+                Poll::Pending if self.outbox.queue.lock().is_empty() => return Poll::Pending,
                 Poll::Pending => {}
             }
         }
@@ -108,7 +105,7 @@ impl Outflow {
     /// The next chunk, or `None` after the last. In JSON, that has the error if there is one.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Chunk>> {
         self.poll_started(cx).map(|()| {
-            let next = self.outbox.queue().pop_front();
+            let next = self.outbox.queue.lock().pop_front();
             next.or_else(|| {
                 let error = self.error.take_if(|_| self.outbox.encoding == Encoding::Json)?;
                 Some(Chunk::of_stream(gateway::error_line(&error), &self.outbox.backlog, None))
@@ -118,6 +115,6 @@ impl Outflow {
 
     /// The handler's error, once all that it sent before has been taken.
     pub(super) fn error(&self) -> Option<&Status> {
-        self.error.as_ref().filter(|_| self.outbox.queue().is_empty())
+        self.error.as_ref().filter(|_| self.outbox.queue.lock().is_empty())
     }
 }

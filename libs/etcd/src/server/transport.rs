@@ -2,10 +2,10 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 
@@ -60,19 +60,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
     pub(super) async fn detect(mut self: &Self) -> io::Result<Protocol> {
         let mut start = [0; PREFACE.len()];
         self.read_exact(&mut start).await?;
-        let mut state = self.state();
+        let mut state = self.0.lock();
         (state.peeked, state.filter) = (start.to_vec(), (start == PREFACE).then(AuthorityFilter::new));
         Ok(if start == PREFACE { Protocol::Http2 } else { Protocol::Http1 })
     }
 
     /// From now on, only [`poll_drain`](Self::poll_drain) flushes. `h2` does so after each frame of 1 KiB or more.
     pub(crate) fn cork(&self) {
-        self.state().corked = true;
+        self.0.lock().corked = true;
     }
 
     /// Writes all that has gathered.
     pub(crate) fn poll_drain(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         ready!(state.poll_write_out(cx))?;
         if state.output.capacity() > IDLE_BYTES {
             state.output = Vec::new();
@@ -89,10 +89,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
             io::Result::Ok(())
         };
         let _ = timeout(LINGER.1, linger).await;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -112,7 +108,7 @@ impl<S: AsyncWrite + Unpin> State<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Transport<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (state, start) = (&mut *self.state(), buf.filled().len());
+        let (state, start) = (&mut *self.0.lock(), buf.filled().len());
         if state.peeked.is_empty() {
             ready!(Pin::new(&mut state.stream).poll_read(cx, buf))?;
         } else {
@@ -127,7 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for &Transport<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Transport<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.lock();
         if state.output.len() >= GATHERED_BYTES {
             ready!(state.poll_write_out(cx))?;
         }
@@ -140,12 +136,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for &Transport<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let corked = self.state().corked;
+        let corked = self.0.lock().corked;
         if corked { Poll::Ready(Ok(())) } else { self.poll_drain(cx) }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_drain(cx))?;
-        Pin::new(&mut self.state().stream).poll_shutdown(cx)
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(cx)
     }
 }

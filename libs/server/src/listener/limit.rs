@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -62,7 +63,7 @@ impl ConnectionLimit {
 
     /// A slot, or the reason for the refusal.
     pub(super) fn acquire(self: &Arc<Self>, address: IpAddr) -> Result<Slot, String> {
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.by_address.lock();
         let open = by_address.get(&address).copied().unwrap_or(0);
         let reason = if self.per_address.is_some_and(|limit| open >= limit) {
             format!("reached the limit of {open} connections from its address")
@@ -79,7 +80,7 @@ impl ConnectionLimit {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut by_address = self.limit.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.limit.by_address.lock();
         match by_address.get_mut(&self.address) {
             Some(open @ 2..) => *open -= 1,
             _ => _ = by_address.remove(&self.address),

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The most bytes that wait for the reader. Above this, the oldest lines are dropped and counted: the newest
 /// ones say why a process ends.
@@ -85,17 +87,11 @@ impl LineQueue {
 
     /// Waits until all lines are written, but no longer than [`FLUSH_TIMEOUT`] after `begun`.
     pub(super) fn flush(&self, begun: Instant) {
-        let wait = |state, timeout: Duration| {
-            let left = timeout.saturating_sub(begun.elapsed());
-            let waited = self
-                .shared
-                .drained
-                .wait_timeout_while(state, left, |state: &mut State| state.is_busy() && !state.is_stalled);
-            waited.unwrap_or_else(PoisonError::into_inner).0
-        };
-        let mut state = wait(self.shared.lock(), BACKLOG_TIMEOUT);
+        let is_writing = |state: &mut State| state.is_busy() && !state.is_stalled;
+        let mut state = self.shared.lock();
+        self.shared.drained.wait_while_until(&mut state, is_writing, begun + BACKLOG_TIMEOUT);
         state.truncate(TAIL_BYTES);
-        let mut state = wait(state, FLUSH_TIMEOUT);
+        self.shared.drained.wait_while_until(&mut state, is_writing, begun + FLUSH_TIMEOUT);
         state.is_stalled = state.is_busy();
     }
 
@@ -107,7 +103,7 @@ impl LineQueue {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn write_forever(&self) {
@@ -115,7 +111,7 @@ impl Shared {
         loop {
             let Some(line) = state.pop() else {
                 self.drained.notify_all();
-                state = self.queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.queued.wait(&mut state);
                 continue;
             };
             state.is_writing = true;

@@ -8,7 +8,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_tables::{self as tables, Access, Edit};
 
-use super::{REQUESTS_INTACT, RowWriter, Store, lock};
+use super::{REQUESTS_INTACT, RowWriter, Store};
 use crate::batch::Batch;
 use crate::error::ApplyError;
 use crate::format::{self, DATA, DataRow, META, PAST};
@@ -112,7 +112,7 @@ impl Store {
     pub(crate) fn write(&self, mut edit: Edit, applied: EntryId, ledger: Ledger) -> tables::Result<()> {
         edit.set_note(format::note(applied, &ledger));
         self.database.commit(edit)?;
-        *lock(&self.ledger) = ledger;
+        *self.ledger.lock() = ledger;
         self.measure();
         Ok(())
     }

@@ -7,10 +7,11 @@ mod rows;
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::access::{AccessTable, Row as AccessRow};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
@@ -40,6 +41,8 @@ const MAX_DELETED_KEYS: usize = 4096;
 pub(crate) const REPLAY_FACTOR: usize = 12;
 
 /// A database in its directory. The fields must be dropped in this order.
+///
+/// Its `RwLock`s are those of the standard library: poisoning hides a half-applied entry from readers.
 pub(crate) struct Store {
     recent: RwLock<Recent>,
     /// Readers use and fill it under the read lock of `recent`, for keys that are not in there.
@@ -48,7 +51,7 @@ pub(crate) struct Store {
     options: Options,
     /// Held while applied entries are moved into the database.
     moving: Mutex<()>,
-    configuration: RwLock<Configuration>,
+    configuration: Mutex<Configuration>,
     /// May be ahead of `applied` by the entries that are being applied.
     requests: RwLock<Requests>,
     /// Changes while the write lock of `requests` is held.
@@ -93,7 +96,7 @@ impl Store {
             store.restore_meta(MetaRow::decode(key, value)?)?;
         }
         let (applied, ledger) = format::split_note(snapshot.note())?;
-        *lock(&store.ledger) = Ledger::decode(ledger)?;
+        *store.ledger.lock() = Ledger::decode(ledger)?;
         store.continue_after(applied);
         store.measure();
         Ok(store)
@@ -106,7 +109,7 @@ impl Store {
             fits_cache: AtomicBool::new(true),
             options,
             moving: Mutex::new(()),
-            configuration: RwLock::new(Configuration::UNKNOWN),
+            configuration: Mutex::new(Configuration::UNKNOWN),
             requests: RwLock::new(Requests::with_capacity(options.max_results)),
             leases: RwLock::default(),
             loaded_access: Mutex::default(),
@@ -125,7 +128,7 @@ impl Store {
     }
 
     pub(crate) fn configuration(&self) -> Configuration {
-        self.configuration.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.configuration.lock().clone()
     }
 
     /// Sets the configuration of a state without one, in which nothing is applied. The unknown configuration
@@ -159,7 +162,7 @@ impl Store {
 
     /// The users and roles of a database that is about to become the state.
     pub(crate) fn take_access(&self) -> AccessTable {
-        std::mem::take(&mut *lock(&self.loaded_access)).into_iter().collect()
+        std::mem::take(&mut *self.loaded_access.lock()).into_iter().collect()
     }
 
     /// The approximate size of the history in bytes.
@@ -167,18 +170,18 @@ impl Store {
         let recent = self.read_recent();
         let ClusterSettings { history: Some(_), compacted, .. } = recent.settings() else { return 0 };
         let buffered: u64 = recent.batches().map(|batch| batch.history_size.bytes_from(compacted)).sum();
-        lock(&self.ledger).bytes_from(compacted) + buffered
+        self.ledger.lock().bytes_from(compacted) + buffered
     }
 
     /// The lowest compaction mark with which the history in the database takes at most about so many bytes.
     pub(crate) fn history_start_within(&self, bytes: u64) -> Version {
         let compacted = self.settings().compacted;
-        lock(&self.ledger).start_within(compacted, bytes)
+        self.ledger.lock().start_within(compacted, bytes)
     }
 
     /// No entries are moved while this guard is held.
     pub(crate) fn moving(&self) -> MutexGuard<'_, ()> {
-        lock(&self.moving)
+        self.moving.lock()
     }
 
     pub(crate) const fn database(&self) -> &Database {
@@ -194,7 +197,7 @@ impl Store {
     }
 
     pub(crate) fn ledger(&self) -> Ledger {
-        lock(&self.ledger).clone()
+        self.ledger.lock().clone()
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -261,7 +264,7 @@ impl Store {
     /// Loads a stored row into memory.
     pub(crate) fn restore_meta(&self, row: MetaRow) -> Result<(), Malformed> {
         match row {
-            MetaRow::Access(row) => lock(&self.loaded_access).push(*row),
+            MetaRow::Access(row) => self.loaded_access.lock().push(*row),
             MetaRow::Configuration(configuration) => self.set_configuration(configuration),
             MetaRow::Horizon(horizon) => self.write_requests().restore_horizon(horizon),
             MetaRow::Lease(lease) => self.write_leases().put(lease),
@@ -274,7 +277,7 @@ impl Store {
     }
 
     fn set_configuration(&self, configuration: Configuration) {
-        *self.configuration.write().unwrap_or_else(PoisonError::into_inner) = configuration;
+        *self.configuration.lock() = configuration;
     }
 
     pub(crate) fn read_recent(&self) -> RwLockReadGuard<'_, Recent> {
@@ -297,11 +300,6 @@ impl Store {
 const RECENT_INTACT: &str = "no thread panicked while it applied entries";
 
 const REQUESTS_INTACT: &str = "no thread panicked while it changed the results of requests";
-
-/// Locks a value that is only ever replaced as a whole, so that poisoning can be ignored.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Whether the state can have this key.
 pub(crate) const fn is_key(key: &[u8]) -> bool {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorumkv_protocol::Version;
 use quorumkv_tables::{Access, Snapshot};
 
-use super::{Store, lock};
+use super::Store;
 use crate::Record;
 use crate::batch::Batch;
 use crate::error::ReadError;
@@ -86,7 +86,7 @@ impl Store {
 
     /// Prepares a batch for ranges. Its keys are sorted once, while entries continue to be applied.
     pub(crate) fn sort_keys(&self, handle: &BatchHandle) {
-        *lock(&self.last_range) = Some(Instant::now());
+        *self.last_range.lock() = Some(Instant::now());
         if let (Some(keys), upto) = self.with_batch(handle, |batch| (batch.unsorted_keys(), batch.applied)) {
             let keys = BTreeSet::from_iter(keys);
             self.with_batch(handle, |batch| batch.set_order(keys, upto.version));
@@ -95,7 +95,7 @@ impl Store {
 
     /// Whether a range has recently read the write buffer.
     pub(super) fn has_ranges(&self) -> bool {
-        lock(&self.last_range).is_some_and(|at| at.elapsed() < ORDER_TIMEOUT)
+        self.last_range.lock().is_some_and(|at| at.elapsed() < ORDER_TIMEOUT)
     }
 }
 

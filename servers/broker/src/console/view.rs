@@ -1,9 +1,10 @@
 //! A summary of the cluster as this broker sees it, for the console and the metrics.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_replica::Stall;
 
 use crate::core::log::PartitionId;
@@ -90,11 +91,11 @@ impl Pulse {
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     pub(crate) fn beat(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.lock() = Some(Instant::now());
     }
 
     pub(crate) fn has_stopped(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() >= Self::TIMEOUT)
+        self.0.lock().is_some_and(|at| at.elapsed() >= Self::TIMEOUT)
     }
 }
 

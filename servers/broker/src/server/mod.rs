@@ -15,9 +15,10 @@ mod tasks;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_node::log::OpenLogError;
 use quorumkv_scaling::Pod;
 use quorumkv_secure::{Mode, Security};
@@ -334,7 +335,7 @@ async fn serve(context: connection::ConnectionContext, Connection { stream, addr
     match context.serve(stream, address).await {
         Ok(()) => {}
         Err(CloseReason::Refused(reason)) => {
-            let due = REFUSALS.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+            let due = REFUSALS.lock().next(Instant::now());
             if let Some(suppressed) = due {
                 tracing::info!(%address, suppressed, "refused a connection: {reason}");
             }

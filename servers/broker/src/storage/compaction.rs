@@ -4,7 +4,7 @@
 
 use std::hash::RandomState;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -53,8 +53,7 @@ impl Store {
     /// The partitions of the topics that are compacted; none until [`Store::allow_rewrites`].
     #[must_use]
     pub fn compacted_partitions(&self) -> Vec<PartitionId> {
-        let mut ids: Vec<_> =
-            self.partitions.read().unwrap_or_else(PoisonError::into_inner).keys().copied().collect();
+        let mut ids: Vec<_> = self.partitions.read().keys().copied().collect();
         ids.retain(|id| self.may_rewrite() && self.compaction(id.topic).is_some_and(|it| it.is_enabled));
         ids
     }

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -97,7 +97,7 @@ impl Store {
     /// The segments with a failed read since the last call.
     #[must_use]
     pub fn take_suspects(&self) -> Vec<SuspectSegment> {
-        let failed = std::mem::take(&mut *self.failed.lock().unwrap_or_else(PoisonError::into_inner));
+        let failed = std::mem::take(&mut *self.failed.lock());
         let suspects = failed.into_iter().flat_map(|partition| {
             let segments = self.partition(partition).map(|found| found.segments()).unwrap_or_default();
             let suspects = segments.into_iter().filter(|segment| segment.take_suspicion());
@@ -112,7 +112,7 @@ impl Store {
     /// The file is damaged, there or earlier. [`Store::take_suspects`] names it, unless it was replaced.
     pub(crate) fn verify(&self, id: PartitionId, meta: SegmentMeta, bytes: Range<u64>) -> io::Result<()> {
         let file = Segment::view(self.root.join(file_name(id, &meta)), meta);
-        let cursors = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let cursors = || self.verified.lock();
         let known = cursors().iter().find(|(path, _)| path == file.path()).map(|(_, position)| *position);
         let from = known.filter(|_| bytes.start > 0).unwrap_or_else(|| file.start());
         let position = file.verify(from, bytes.end).map_err(|(_, error)| {
@@ -130,7 +130,7 @@ impl Store {
 
     /// Records a failed read of a partition.
     pub(super) fn suspect(&self, id: PartitionId) {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(id);
+        self.failed.lock().insert(id);
     }
 }
 

@@ -23,10 +23,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 
 pub(crate) use self::cleanup::{move_foreign, remove_partition_dir};
 pub use self::damage::{Replacement, SuspectSegment};
@@ -172,11 +173,11 @@ impl Store {
     /// As for [`Store::open`].
     pub fn reopen(&self, state: &State, files: Files) -> io::Result<()> {
         let opened = Self::open(&self.root, state, files)?;
-        let partitions = opened.partitions.into_inner().unwrap_or_else(PoisonError::into_inner);
-        *self.partitions.write().unwrap_or_else(PoisonError::into_inner) = partitions;
-        let topics = opened.topics.into_inner().unwrap_or_else(PoisonError::into_inner);
-        *self.topics.write().unwrap_or_else(PoisonError::into_inner) = topics;
-        self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        let partitions = opened.partitions.into_inner();
+        *self.partitions.write() = partitions;
+        let topics = opened.topics.into_inner();
+        *self.topics.write() = topics;
+        self.obsolete.lock().clear();
         if opened.may_rewrite.into_inner() {
             self.allow_rewrites();
         }
@@ -186,19 +187,19 @@ impl Store {
     /// The admission settings of the topic with this name, or else with this id.
     #[must_use]
     pub fn admission(&self, name: &str, id: Uuid) -> Option<Admission> {
-        let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
+        let topics = self.topics.read();
         topics.settings.get(topics.names.get(name).unwrap_or(&id)).map(|(admission, _)| *admission)
     }
 
     fn compaction(&self, topic: Uuid) -> Option<Compaction> {
-        let topics = self.topics.read().unwrap_or_else(PoisonError::into_inner);
+        let topics = self.topics.read();
         topics.settings.get(&topic).map(|(_, compaction)| *compaction)
     }
 
     /// The records of a partition.
     #[must_use]
     pub fn partition(&self, id: PartitionId) -> Option<Arc<Partition>> {
-        self.partitions.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        self.partitions.read().get(&id).cloned()
     }
 
     /// Applies a committed change to the segments. `state` is the state before the change.
@@ -207,7 +208,7 @@ impl Store {
     /// A write failed. If it lacked space, the call may be repeated, and continues where it stopped.
     pub fn apply(&self, change: &Change, state: &State) -> io::Result<()> {
         if !matches!(change, Change::Append(_)) {
-            self.topics.write().unwrap_or_else(PoisonError::into_inner).apply(change);
+            self.topics.write().apply(change);
         }
         match change {
             Change::Append(parts) => {
@@ -234,7 +235,7 @@ impl Store {
                 self.add(*id, i32::try_from(present).unwrap_or(i32::MAX), *partitions)?;
             }
             Change::DeleteTopic { id } => {
-                let mut partitions = self.partitions.write().unwrap_or_else(PoisonError::into_inner);
+                let mut partitions = self.partitions.write();
                 let gone: Vec<PartitionId> =
                     partitions.keys().copied().filter(|known| known.topic == *id).collect();
                 for id in gone {
@@ -264,14 +265,14 @@ impl Store {
         for index in from..to {
             let id = PartitionId { topic, index };
             let partition = Partition::open(self.root.join(directory(id)), Vec::new(), 0..0)?;
-            let mut partitions = self.partitions.write().unwrap_or_else(PoisonError::into_inner);
+            let mut partitions = self.partitions.write();
             partitions.insert(id, Arc::new(partition));
         }
         Ok(())
     }
 
     fn mark_obsolete(&self, paths: impl IntoIterator<Item = PathBuf>) {
-        self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).extend(paths);
+        self.obsolete.lock().extend(paths);
     }
 
     /// The records directory.
@@ -283,7 +284,7 @@ impl Store {
     /// Whether obsolete files await the next checkpoint.
     #[must_use]
     pub fn has_obsolete(&self) -> bool {
-        !self.obsolete.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.obsolete.lock().is_empty()
     }
 
     /// The current segments, the files to sync before a checkpoint of them is valid, and the files to delete
@@ -291,8 +292,8 @@ impl Store {
     #[must_use]
     pub fn files(&self) -> (Files, UnsyncedFiles, Vec<PathBuf>) {
         // Taken first, or a rewrite could mark a segment that is already listed as obsolete.
-        let obsolete = std::mem::take(&mut *self.obsolete.lock().unwrap_or_else(PoisonError::into_inner));
-        let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);
+        let obsolete = std::mem::take(&mut *self.obsolete.lock());
+        let partitions = self.partitions.read();
         let (mut files, mut unsynced) =
             (Files::new(), UnsyncedFiles { segments: Vec::new(), directories: Vec::new() });
         for (&id, partition) in &*partitions {
@@ -311,7 +312,7 @@ impl Store {
     /// The partitions that exceed their retention size or time, with their new start offsets.
     #[must_use]
     pub fn expired(&self, state: &State, now_ms: i64) -> Vec<(PartitionId, i64)> {
-        let partitions = self.partitions.read().unwrap_or_else(PoisonError::into_inner);
+        let partitions = self.partitions.read();
         let expired = partitions.iter().filter_map(|(&id, partition)| {
             let topic =
                 state.topics.get(&id.topic).filter(|topic| settings::has_delete_policy(&topic.settings))?;

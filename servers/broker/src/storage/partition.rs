@@ -5,10 +5,11 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use super::cleanup;
 use super::segment::{ReadResult, Roll, Segment, SegmentMeta};
@@ -56,7 +57,7 @@ impl Partition {
 
     /// Its segments, each with the offset at which the next one begins.
     pub(super) fn extents(&self) -> Vec<(Arc<Segment>, i64)> {
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         let ends =
             segments.iter().skip(1).map(|segment| segment.base).chain([self.end.load(Ordering::Relaxed)]);
         segments.iter().cloned().zip(ends).collect()
@@ -64,19 +65,19 @@ impl Partition {
 
     /// Closes a segment to appends. No append is in progress when this returns.
     pub(super) fn seal(&self, segment: &Segment) {
-        let _segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let _segments = self.segments.write();
         segment.seal();
     }
 
     /// Replaces the segments up to `last`, and returns their files; `None` if that one is gone.
     pub(super) fn replace(&self, last: &Arc<Segment>, new: Vec<Arc<Segment>>) -> Option<Vec<PathBuf>> {
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         let at = segments.iter().position(|segment| Arc::ptr_eq(segment, last))?;
         Some(segments.splice(..=at, new).map(|segment| segment.path().to_owned()).collect())
     }
 
     pub(super) fn segments(&self) -> Vec<Arc<Segment>> {
-        self.segments.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.segments.read().clone()
     }
 
     /// The size of its files.
@@ -99,13 +100,13 @@ impl Partition {
         let append = |segment: &Segment| {
             segment.append(bytes, batch).map(|()| self.end.store(batch.end(), Ordering::Relaxed))
         };
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         if let Some(last) = segments.last().filter(|last| !last.is_full(batch, roll)) {
             return append(last);
         }
         drop(segments);
         let new = Arc::new(Segment::create(&self.directory, batch)?);
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         append(&new)?;
         segments.push(new);
         Ok(())
@@ -114,7 +115,7 @@ impl Partition {
     /// Drops the segments that end at or before `start`, and returns their files. The last segment ends at
     /// `end`.
     pub(super) fn trim(&self, start: i64, end: i64) -> Vec<PathBuf> {
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         let ends = segments.iter().skip(1).map(|segment| segment.base).chain([end]);
         self.start.fetch_max(start.min(end), Ordering::Relaxed);
         let obsolete = ends.take_while(|end| *end <= start).count().min(segments.len());

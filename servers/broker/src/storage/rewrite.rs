@@ -8,11 +8,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use quorumkv_wal::FreeSpace;
 
 use super::segment::{RewriteInfo, Segment, SegmentMeta};
@@ -80,7 +81,7 @@ impl Store {
 
     /// Blocks rewrites from creating and installing files while a peer's checkpoint is installed.
     pub fn exclude_rewrites(&self) -> MutexGuard<'_, ()> {
-        self.rewriting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rewriting.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! The client ports.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_server::Tasks;
 use quorumkv_server::listener::{Connection, Listener, set_silence_timeout};
 use quorumkv_server::logging::LogLimit;
@@ -69,7 +70,7 @@ impl Clients {
     /// Logs why a connection has ended. ZooKeeper's protocol has no way to tell the client.
     fn report(&self, address: SocketAddr, error: &ConnectionError) {
         tracing::debug!(%address, "connection ended: {error}");
-        let next = || self.warnings.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+        let next = || self.warnings.lock().next(Instant::now());
         let limit = self.context.limits.max_packet;
         match error {
             ConnectionError::Plain if let Some(suppressed) = next() => {

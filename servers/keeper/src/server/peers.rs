@@ -1,10 +1,11 @@
 //! The peer port: replication, forwarding links, and introductions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
 use quorumkv_node::{AddressBook, Dialer, Peers};
@@ -73,7 +74,7 @@ impl LocalServer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 }
 

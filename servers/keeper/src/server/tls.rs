@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use quorumkv_secure::{AcceptError, FileError, Security, Settings, Stream, alpn};
 use quorumkv_server::logging::LogLimit;
 use thiserror::Error;
@@ -123,7 +123,7 @@ impl Handshakes {
         }
         self.uncertified.fetch_add(1, Ordering::Relaxed);
         let reason = "--secure-port requires a client certificate of --tls-client-ca";
-        let limit = self.limit.lock().unwrap_or_else(PoisonError::into_inner).next(Instant::now());
+        let limit = self.limit.lock().next(Instant::now());
         if let Some(suppressed) = limit {
             tracing::warn!(%address, suppressed, "refused a connection: the TLS handshake failed: {reason}");
         }

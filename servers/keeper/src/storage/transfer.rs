@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
@@ -82,7 +83,7 @@ impl SnapshotReceiver {
     /// # Errors
     /// It cannot be written, or is out of order.
     pub fn store(&self, chunk: &SnapshotChunk) -> io::Result<()> {
-        let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut received = self.received.lock();
         let path = self.directory.join(INCOMING);
         let SnapshotPosition { snapshot, cursor } = &chunk.position;
         let begin = if cursor.is_empty() {

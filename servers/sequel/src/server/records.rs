@@ -2,9 +2,9 @@
 //! each write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use quorumkv_zookeeper::{Creation, OperationError, Session};
 use tokio::sync::watch;
 
@@ -106,7 +106,7 @@ impl Fence {
         znodes: Vec<(String, Vec<u8>)>,
     ) -> Result<Result<Creation, u64>, OperationError> {
         let path = format!("{root}/trimmed");
-        let cached = *self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = *self.cached.lock();
         let (trimmed, version) = match cached {
             Some(cached) => cached,
             // Without the znode, nothing can be created.
@@ -117,8 +117,7 @@ impl Fence {
         }
         let creation = session.check_and_create(&path, version, znodes).await?;
         let is_current = matches!(creation, Creation::Created | Creation::Exists);
-        *self.cached.lock().unwrap_or_else(PoisonError::into_inner) =
-            is_current.then_some((trimmed, version));
+        *self.cached.lock() = is_current.then_some((trimmed, version));
         Ok(Ok(creation))
     }
 }

@@ -1,7 +1,8 @@
 //! Finds out whether all servers of the log can execute what this one may order.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::servers::{FEATURE_LEVEL, ServerInfo};
 
@@ -39,6 +40,6 @@ impl Upgrades {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<(Result<(), String>, Instant)>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock()
     }
 }

@@ -1,9 +1,10 @@
 //! The context in which a fault runs, and its report.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, watch};
 use tokio::task::spawn_blocking;
@@ -63,8 +64,8 @@ impl Log {
         self.records().iter().any(|record| record.kind == kind.name())
     }
 
-    fn records(&self) -> std::sync::MutexGuard<'_, Vec<Record>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+    fn records(&self) -> parking_lot::MutexGuard<'_, Vec<Record>> {
+        self.records.lock()
     }
 }
 

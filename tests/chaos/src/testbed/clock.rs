@@ -5,10 +5,10 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The variable that tells a process where its clock is.
@@ -90,7 +90,7 @@ impl Clock {
     fn change(&self, change: impl FnOnce(&mut Setting, i64)) -> Result<()> {
         let now = clock_gettime(ClockId::Monotonic);
         let now = Duration::new(u64::try_from(now.tv_sec)?, u32::try_from(now.tv_nsec)?);
-        let mut setting = self.setting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut setting = self.setting.lock();
         change(&mut setting, i64::try_from(now.as_nanos())?);
         setting.turn += 2;
         // A seqlock: a concurrent reader sees an odd number, and retries.

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_tests::zookeeper::Lock;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -151,7 +151,7 @@ impl Network {
     }
 
     fn harmed(&self) -> MutexGuard<'_, BTreeMap<(Harm, Way), u32>> {
-        self.harmed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.harmed.lock()
     }
 }
 

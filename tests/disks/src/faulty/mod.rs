@@ -9,12 +9,13 @@ use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use fuser::{BackgroundSession, Config, Errno, MountOption, ReplyEmpty};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use mount::FuseFilesystem;
 use tree::Tree;
@@ -109,7 +110,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Syncs now, or queues the sync for the thread that delays them.
@@ -129,19 +130,18 @@ impl Shared {
         loop {
             let due = state.pending.front().map(|pending| pending.due);
             let at_once = state.switches.delay.is_zero() || state.closing;
-            state = match due.map(|due| due.saturating_duration_since(Instant::now())) {
+            match due.map(|due| due.saturating_duration_since(Instant::now())) {
                 Some(left) if left.is_zero() || at_once => {
                     if let Some(Pending { ino, reply, .. }) = state.pending.pop_front() {
                         answer(reply, state.sync(ino));
                     }
-                    continue;
                 }
                 Some(left) => {
-                    self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
+                    self.changed.wait_for(&mut state, left);
                 }
                 None if state.closing => return,
-                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-            };
+                None => self.changed.wait(&mut state),
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fuser::{
@@ -10,6 +10,7 @@ use fuser::{
     LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
     ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
+use parking_lot::Mutex;
 
 use super::Shared;
 use super::file::{Content, PAGE};
@@ -36,8 +37,8 @@ impl FuseFilesystem {
         Self { shared, listings: Mutex::new(HashMap::new()) }
     }
 
-    fn listings(&self) -> std::sync::MutexGuard<'_, HashMap<u64, Vec<Entry>>> {
-        self.listings.lock().unwrap_or_else(PoisonError::into_inner)
+    fn listings(&self) -> parking_lot::MutexGuard<'_, HashMap<u64, Vec<Entry>>> {
+        self.listings.lock()
     }
 
     /// Creates a file or directory, and replies with its attributes.

@@ -1,9 +1,9 @@
 //! What the watchers of a benchmark have received.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::commands::bench::closed_loop::histogram;
 
@@ -88,7 +88,7 @@ impl Watchers {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Nothing panics while the lock is held.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

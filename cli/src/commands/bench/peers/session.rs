@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_client::Endpoint;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -258,7 +259,7 @@ fn put_bytes(frame: &mut BytesMut, data: &[u8]) {
 
 /// Nothing panics while this lock is held, so a poisoned one is still sound.
 fn lock(waiting: &Waiters) -> MutexGuard<'_, VecDeque<Reply>> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    waiting.lock()
 }
 
 async fn write_requests(

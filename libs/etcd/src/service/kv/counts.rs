@@ -4,9 +4,9 @@
 //! of times. The keys at a version never change, so each page can leave that number for the next.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::Span;
 
@@ -24,7 +24,7 @@ impl Counts {
     /// The smallest known count that includes the keys of a span, and the span of its other keys. That is empty
     /// unless other nodes have served the pages in between, as they do for etcd's Go client.
     pub(super) fn enclosing(&self, version: Version, span: &Span) -> Option<(u64, Span)> {
-        let counts = self.lock();
+        let counts = self.0.lock();
         let known = counts.iter().filter(|known| known.0 == version);
         let enclosing = known.filter_map(|(_, known, count)| Some((*count, excess(known, span)?)));
         let (count, (from, to)) = enclosing.min_by_key(|(count, _)| *count)?;
@@ -39,15 +39,11 @@ impl Counts {
         if let Span::Range { to: Some(to), .. } = &mut span {
             *to = Bytes::copy_from_slice(to);
         }
-        let mut counts = self.lock();
+        let mut counts = self.0.lock();
         if counts.len() == CAPACITY {
             counts.pop_front();
         }
         counts.push_back((version, span, count));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(Version, Span, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

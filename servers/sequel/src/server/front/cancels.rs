@@ -1,8 +1,9 @@
 //! Decides which cancel requests reach the database. They need no login, and each costs a connection there.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::rights::Rights;
@@ -55,7 +56,7 @@ impl Cancels {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<Key, (Rights, Arc<Notify>)>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 
 use crate::sql::{
     Catalog, Control, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, Write, bypasses_read_only,
@@ -147,7 +148,7 @@ impl Prepared {
     }
 
     fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         written.take_if(|written| written.catalog.as_ptr() != Arc::as_ptr(catalog));
         let written = written.get_or_insert_with(|| Written {
             catalog: Arc::downgrade(catalog),
@@ -163,7 +164,7 @@ impl Prepared {
 
     /// What it may do to its session. `new` has the definitions of its own transaction.
     pub(super) fn reach(&self, catalog: &Arc<Catalog>, new: &Reaches) -> Reach {
-        let mut known = self.reach.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.reach.lock();
         if known.0.as_ptr() != Arc::as_ptr(catalog) || !new.is_empty() {
             let source = if new.is_empty() { Arc::downgrade(catalog) } else { Weak::new() };
             *known = (source, catalog.reach(&self.executed_tokens(), new));
@@ -341,7 +342,7 @@ impl Statements {
             return None;
         }
         let (prepared, is_known) = self.prepared.get(&statement.name)?;
-        let written = statement.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = statement.written.lock();
         let is_current =
             written.as_ref().is_some_and(|written| written.catalog.as_ptr() == Arc::as_ptr(catalog));
         (*is_known && Arc::ptr_eq(prepared, statement) && !is_current).then_some(statement.name.as_str())

@@ -1,9 +1,10 @@
 //! Caches the catalog for all sessions, and reloads it for the first write after a schema change.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -81,7 +82,7 @@ impl CatalogCache {
         let read = read.unwrap_or_else(|_| {
             Err(DatabaseError::Unavailable(format!("no answer within {READ_TIMEOUT:?}")))
         });
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write();
         known.redefinitions = redefinitions;
         match read {
             Ok(catalog) => {
@@ -102,7 +103,7 @@ impl CatalogCache {
     /// of definitions makes reads wait for a new catalog.
     pub async fn for_reads(&self) -> Arc<Catalog> {
         let last = {
-            let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.read();
             let is_current = known.is_read && known.redefinitions == self.redefinitions.count();
             (is_current && !known.catalog.has_hidden_writes()).then(|| Arc::clone(&known.catalog))
         };
@@ -113,7 +114,7 @@ impl CatalogCache {
     }
 
     fn unchanged(&self) -> Option<Arc<Catalog>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         let counts = known.redefinitions == self.redefinitions.count() && Instant::now() < known.expires;
         counts.then(|| Arc::clone(&known.catalog))
     }

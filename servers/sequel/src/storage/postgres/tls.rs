@@ -4,8 +4,9 @@ use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use quorumkv_secure::{ClientTls, Trust};
 
 use super::parameters::Parameters;
@@ -141,7 +142,7 @@ impl TlsOptions {
     /// The client for the next connection. As in libpq, the files are looked for each time.
     pub(super) fn client(&self) -> Result<ClientTls, String> {
         let files = (self.existing_root()?, self.identity()?);
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         if let Some((_, client)) = cache.as_ref().filter(|(known, _)| *known == files) {
             return Ok(client.clone());
         }

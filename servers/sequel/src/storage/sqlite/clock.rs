@@ -3,8 +3,9 @@
 //! A connection of their own computes them with SQLite's own functions, so they know every format and
 //! modifier.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
@@ -120,7 +121,7 @@ impl Clock {
             return Err(rusqlite::Error::UserFunctionError(message.into()));
         }
         let marks = vec!["?"; arguments.len()].join(",");
-        let helper = self.helper.lock().unwrap_or_else(PoisonError::into_inner);
+        let helper = self.helper.lock();
         helper.query_row(&format!("SELECT {name}({marks})"), params_from_iter(arguments), |row| {
             row.get_ref(0).map(owned)
         })

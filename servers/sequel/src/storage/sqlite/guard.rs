@@ -1,8 +1,9 @@
 //! Rejects client statements that SQLite would permit, but that are unsafe to replicate.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::{Connection, Statement};
 
@@ -92,11 +93,11 @@ pub(super) struct Reason(Arc<Mutex<Option<Message>>>);
 impl Reason {
     /// Stores it for the error that follows.
     pub(super) fn keep_first(&self, message: Message) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
+        self.0.lock().get_or_insert(message);
     }
 
     fn take(&self) -> Option<Message> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 
@@ -121,7 +122,7 @@ impl Guard {
                 // ANALYZE skips this table.
                 return Authorization::Ignore;
             }
-            usage.lock().unwrap_or_else(PoisonError::into_inner).note(&context);
+            usage.lock().note(&context);
             match violation(&context, purpose) {
                 None => Authorization::Allow,
                 Some(message) => {
@@ -138,7 +139,7 @@ impl Guard {
         connection: &'c Connection,
         sql: &str,
     ) -> rusqlite::Result<(Statement<'c>, Usage)> {
-        let take = || std::mem::take(&mut *self.usage.lock().unwrap_or_else(PoisonError::into_inner));
+        let take = || std::mem::take(&mut *self.usage.lock());
         take();
         Ok((connection.prepare(sql)?, take()))
     }

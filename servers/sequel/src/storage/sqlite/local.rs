@@ -1,10 +1,11 @@
 //! The connection of one client's session, and PostgreSQL's functions that clients call when they connect.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::config::DbConfig;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
@@ -44,7 +45,7 @@ impl Shared {
     /// Starts the `statement_timeout`.
     pub(super) fn start_timer(&self) {
         let deadline = self.settings().timeout("statement_timeout").map(|limit| Instant::now() + limit);
-        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
+        *self.deadline.lock() = deadline;
     }
 
     /// Whether the statement runs only to find the types of its columns.
@@ -57,7 +58,7 @@ impl Shared {
         if self.is_trial() {
             return self.effort.fetch_sub(1, Ordering::Relaxed) <= 0;
         }
-        let deadline = *self.deadline.lock().unwrap_or_else(PoisonError::into_inner);
+        let deadline = *self.deadline.lock();
         let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
         if is_late {
             self.guard
@@ -68,7 +69,7 @@ impl Shared {
     }
 
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {
-        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.settings.lock()
     }
 }
 
@@ -110,7 +111,7 @@ fn connect(path: &Path, mode: OpenFlags, shared: &Shared) -> rusqlite::Result<Co
     connection.progress_handler(INSTRUCTIONS, Some(move || own.is_spent()))?;
     functions::add(&connection, &shared.present)?;
     add(&connection, path, shared.process, shared)?;
-    shared.interrupts.lock().unwrap_or_else(PoisonError::into_inner).push(connection.get_interrupt_handle());
+    shared.interrupts.lock().push(connection.get_interrupt_handle());
     Ok(connection)
 }
 
@@ -161,7 +162,7 @@ fn settings(connection: &Connection, shared: &Shared) -> rusqlite::Result<()> {
         connection.create_scalar_function("current_setting", arguments, VOLATILE, move |context| {
             let name = context.get::<String>(0)?;
             let missing_ok = context.len() > 1 && context.get::<bool>(1)?;
-            match settings.lock().unwrap_or_else(PoisonError::into_inner).get(&name) {
+            match settings.lock().get(&name) {
                 Some(value) => Ok(Value::Text(value.to_owned())),
                 None if missing_ok => Ok(Value::Null),
                 None => Err(refuse(&reason, unrecognized(&name))),

@@ -3,9 +3,11 @@
 use std::collections::HashMap;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io, thread};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::local::{self, Interrupts};
 use super::session::Session;
@@ -62,17 +64,13 @@ impl Sessions {
     /// Cancels a session's running query, if any. `process` and `secret` come from its `BackendKeyData`.
     pub fn cancel(&self, process: i32, secret: i32) {
         if let Some(handles) = lock(&self.running).get(&(process, secret)) {
-            handles
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .iter()
-                .for_each(|handle| handle.interrupt());
+            handles.lock().iter().for_each(|handle| handle.interrupt());
         }
     }
 }
 
 fn lock(running: &Running) -> MutexGuard<'_, HashMap<(i32, i32), Interrupts>> {
-    running.lock().unwrap_or_else(PoisonError::into_inner)
+    running.lock()
 }
 
 fn serve(path: &Path, running: &Running, settings: Settings, mut stream: UnixStream) -> io::Result<()> {

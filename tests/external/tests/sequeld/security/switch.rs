@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 use quorumkv_tests::certs::Certs;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::secrets::ensure_no_secrets;
@@ -24,11 +24,11 @@ struct Load {
 
 impl Load {
     fn address(&self) -> String {
-        self.address.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.address.lock().clone()
     }
 
     fn add_parameters(&self, parameters: &str) {
-        self.address.lock().unwrap_or_else(PoisonError::into_inner).push_str(parameters);
+        self.address.lock().push_str(parameters);
     }
 
     fn run(&self) -> Result<()> {

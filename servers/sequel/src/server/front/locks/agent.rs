@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use super::{Question, Subject, errors};
@@ -138,7 +138,7 @@ impl<'a> Agent<'a> {
     }
 
     fn adopted(&self) -> MutexGuard<'_, BTreeSet<Lock>> {
-        self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.adopted.lock()
     }
 
     /// Cancels a statement that holds up all writes while it waits for a lock which only its database knows of.

@@ -7,8 +7,9 @@ mod counters;
 mod purity;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rusqlite::hooks::{Action, AuthAction, AuthContext};
 use rusqlite::{Connection, ErrorCode};
 
@@ -212,7 +213,7 @@ impl Checks {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
