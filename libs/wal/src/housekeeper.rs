@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use crate::disk::{Disk, IoError, SPACE_RETRY, SpaceWait};
 use crate::segment::{PartialSpare, Segment, Spare, prepare_spare, reuse, spare_path, used_path};
@@ -111,7 +111,7 @@ impl Housekeeper {
     }
 
     fn next_spare(&self) -> Result<Spare, IoError> {
-        let mut tasks = self.state.lock();
+        let mut tasks = self.state.tasks.lock();
         loop {
             if let Some(spare) = tasks.spares.pop() {
                 // The next spare gets the name of this one, so it is not begun before this one is renamed.
@@ -142,7 +142,7 @@ impl Housekeeper {
     /// Schedules the creation of the next spare in the background, if there is none. Must be called only
     /// after the last spare got its name as a segment, because the next spare uses its old name.
     pub(crate) fn prepare_next(&self) {
-        self.state.lock().spare_wanted = true;
+        self.state.tasks.lock().spare_wanted = true;
         self.state.changed.notify_all();
     }
 
@@ -153,13 +153,13 @@ impl Housekeeper {
 
     /// Whether to keep a single spare, and remove the others.
     pub(crate) fn save_space(&self, saves_space: bool) {
-        self.state.lock().saves_space = saves_space;
+        self.state.tasks.lock().saves_space = saves_space;
         self.state.changed.notify_all();
     }
 
     /// Whether to leave the last free space to others, until the log waits for a spare.
     pub(crate) fn defer_spare(&self, defers: bool) {
-        let mut tasks = self.state.lock();
+        let mut tasks = self.state.tasks.lock();
         tasks.defers_spare = defers;
         tasks.spare_wanted |= !defers && tasks.lacks_space;
         self.state.changed.notify_all();
@@ -167,13 +167,13 @@ impl Housekeeper {
 
     /// Whether the log waits for space.
     pub(crate) fn is_blocked(&self) -> bool {
-        let tasks = self.state.lock();
+        let tasks = self.state.tasks.lock();
         (tasks.lacks_space && tasks.spare_awaited) || self.state.wait.is_waiting.load(Ordering::Relaxed)
     }
 
     /// Whether the disk has no space for the next segment, or for a write.
     pub(crate) fn lacks_space(&self) -> bool {
-        let tasks = self.state.lock();
+        let tasks = self.state.tasks.lock();
         (tasks.lacks_space && tasks.spares.is_empty()) || self.state.wait.is_waiting.load(Ordering::Relaxed)
     }
 
@@ -189,7 +189,7 @@ impl Housekeeper {
 
     /// Retires trimmed segments in the background, oldest first.
     pub(crate) fn retire(&self, segments: Vec<Arc<Segment>>) {
-        let mut tasks = self.state.lock();
+        let mut tasks = self.state.tasks.lock();
         tasks.trimmed.extend(segments);
         tasks.removal_failed = false;
         self.state.changed.notify_all();
@@ -222,12 +222,8 @@ impl Worker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.tasks.lock()
-    }
-
     fn stop(&self) {
-        self.lock().stop = true;
+        self.tasks.lock().stop = true;
         self.changed.notify_all();
     }
 
@@ -247,7 +243,7 @@ impl Worker {
     /// The next task: trimmed segments come first, because they become spares or make space for one. Before
     /// the thread stops, it retires them, but makes no more spares.
     fn next_task(&self) -> Task {
-        let mut tasks = self.lock();
+        let mut tasks = self.tasks.lock();
         loop {
             if let Some(oldest) = tasks.next_trimmed() {
                 return Task::Retire(oldest);
@@ -270,7 +266,7 @@ impl Worker {
 
     fn prepare(&self, begun: &mut Option<PartialSpare>) {
         let spare = self.resume(begun);
-        let mut tasks = self.lock();
+        let mut tasks = self.tasks.lock();
         match spare {
             // The spare is continued later, unless a trimmed segment comes first.
             Err(error) if error.is_full() && self.wait.is_allowed.load(Ordering::Relaxed) => {
@@ -318,7 +314,7 @@ impl Worker {
     /// Pauses for a moment if there is time, to yield the disk to the log. The spare must be ready when the
     /// last segment is half full. Returns whether to continue.
     fn should_continue(&self, written: u64) -> bool {
-        let mut tasks = self.lock();
+        let mut tasks = self.tasks.lock();
         let is_urgent = tasks.spare_awaited || !tasks.trimmed.is_empty();
         if tasks.stop || is_urgent || written < self.filled.load(Ordering::Relaxed).saturating_mul(2) {
             return !tasks.stop;
@@ -331,7 +327,7 @@ impl Worker {
     fn retire_all(&self) {
         loop {
             // The lock is not held during the work.
-            let Some(oldest) = self.lock().next_trimmed() else { return };
+            let Some(oldest) = self.tasks.lock().next_trimmed() else { return };
             self.retire(oldest);
         }
     }
@@ -343,7 +339,7 @@ impl Worker {
         let segment = match Arc::try_unwrap(segment) {
             Ok(segment) if self.wants(&segment) => match reuse(&self.disk, &self.directory, &segment) {
                 Ok(spare) => {
-                    self.lock().spares.push(spare);
+                    self.tasks.lock().spares.push(spare);
                     self.changed.notify_all();
                     tracing::debug!(segment = sequence, "recycled a trimmed segment as a spare");
                     return;
@@ -365,7 +361,7 @@ impl Worker {
         match removed {
             Ok(()) => tracing::debug!(segment = sequence, "removed a trimmed segment"),
             Err(error) => {
-                let mut tasks = self.lock();
+                let mut tasks = self.tasks.lock();
                 tasks.trimmed.push_front(segment);
                 tasks.removal_failed = true;
                 tracing::warn!(%error, source = %error.source, "cannot delete a trimmed segment; retrying at the next trim");
@@ -376,7 +372,7 @@ impl Worker {
     /// Whether a segment would make a useful spare.
     fn wants(&self, segment: &Segment) -> bool {
         let is_good = segment.size == self.segment_bytes && !segment.is_damaged.load(Ordering::Relaxed);
-        let tasks = self.lock();
+        let tasks = self.tasks.lock();
         is_good && tasks.spares.len() < MAX_SPARES && !tasks.stop
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 /// An item with its size in bytes.
 #[derive(Debug)]
@@ -67,12 +67,12 @@ impl<I> Queue<I> {
     }
 
     pub(crate) fn capacity(&self, bytes: usize) -> Capacity {
-        self.lock().capacity(bytes, self.max_items, self.max_bytes)
+        self.state.lock().capacity(bytes, self.max_items, self.max_bytes)
     }
 
     /// Like [`Queue::capacity`], but waits while the queue is full.
     pub(crate) fn wait_for_capacity(&self, bytes: usize) -> Capacity {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             match state.capacity(bytes, self.max_items, self.max_bytes) {
                 Capacity::Full => {
@@ -87,7 +87,7 @@ impl<I> Queue<I> {
     /// Adds an item that fits. With a single producer, space that was seen before is still available. A
     /// closed queue drops the item.
     pub(crate) fn push(&self, item: I, bytes: usize) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -104,7 +104,7 @@ impl<I> Queue<I> {
     /// Waits for items and takes them in order: at least one, and more as long as their total size is at most
     /// `max_bytes`. `None` once the queue is closed and empty.
     pub(crate) fn take(&self, max_bytes: usize) -> Option<Vec<I>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while state.items.is_empty() {
             if state.closed {
                 return None;
@@ -130,24 +130,20 @@ impl<I> Queue<I> {
 
     /// Accepts no more items. Those in the queue can still be taken.
     pub(crate) fn close(&self) {
-        self.lock().closed = true;
+        self.state.lock().closed = true;
         self.changed.notify_all();
     }
 
     /// Closes the queue and drops its items.
     pub(crate) fn abandon(&self) {
         let dropped = {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.closed = true;
             state.bytes = 0;
             std::mem::take(&mut state.items)
         };
         self.changed.notify_all();
         drop(dropped);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State<I>> {
-        self.state.lock()
     }
 }
 

@@ -52,9 +52,9 @@ fn a_trimmed_segment_is_a_spare_unless_it_is_read_or_bad_or_one_too_many() {
 fn spare_creation_is_throttled_unless_the_log_needs_it() {
     let state = Worker::new(Disk::default(), PathBuf::new(), 100, Mutex::default());
     assert!(state.should_continue(0), "after a pause");
-    state.lock().spare_awaited = true;
+    state.tasks.lock().spare_awaited = true;
     assert!(state.should_continue(50));
-    state.lock().spare_awaited = false;
+    state.tasks.lock().spare_awaited = false;
     state.filled.store(u64::MAX, Ordering::Relaxed);
     assert!(state.should_continue(50), "the last segment is nearly full");
     state.stop();

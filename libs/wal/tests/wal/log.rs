@@ -1,10 +1,11 @@
 //! The public behavior of the log without faults.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use quorumkv_wal::{Batch, InvalidRecord, Log, Mark, Operation, Options, ReadError, Record, SubmitError};
 
 use crate::common::{
@@ -229,7 +230,7 @@ fn gate() -> (Options, mpsc::Receiver<()>, mpsc::SyncSender<()>) {
         let is_segment = path.extension().is_some_and(|extension| extension == "wal");
         if operation == Operation::Sync
             && is_segment
-            && let Some(gate) = gate.lock().unwrap().take()
+            && let Some(gate) = gate.lock().take()
         {
             at_gate.send(()).unwrap();
             gate.recv().unwrap();
@@ -291,16 +292,16 @@ fn a_barrier_comes_back_in_order_and_alone_costs_no_sync() {
     let counter = Arc::clone(&syncs);
     let hook = move |operation, path: &Path| {
         let is_segment = path.extension().is_some_and(|extension| extension == "wal");
-        *counter.lock().unwrap() += u32::from(operation == Operation::Sync && is_segment);
+        *counter.lock() += u32::from(operation == Operation::Sync && is_segment);
         Ok(())
     };
     let (mut running, _) = open(directory.path(), Options { faults: Some(Arc::new(hook)), ..small() });
     running.append(vec![]);
-    assert_eq!(*syncs.lock().unwrap(), 0);
+    assert_eq!(*syncs.lock(), 0);
     running.append(vec![entry(1, 1)]);
-    assert_eq!(*syncs.lock().unwrap(), 1);
+    assert_eq!(*syncs.lock(), 1);
     running.append(vec![]);
-    assert_eq!(*syncs.lock().unwrap(), 1);
+    assert_eq!(*syncs.lock(), 1);
 }
 
 #[test]

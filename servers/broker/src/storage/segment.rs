@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::retention::{self, milliseconds, now_ms};
@@ -228,7 +228,7 @@ impl Segment {
         self.newest_ms.fetch_max(batch.newest_ms, Ordering::Relaxed);
         self.written_ms.store(now_ms(), Ordering::Relaxed);
         self.bytes.store(at + bytes.len() as u64, Ordering::Release);
-        let mut index = self.index();
+        let mut index = self.index.lock();
         if at >= index.last_key_value().map_or(0, |(_, at)| *at) + INDEX_INTERVAL_BYTES {
             index.insert(batch.base, at);
         }
@@ -250,10 +250,6 @@ impl Segment {
     /// A missing file is recreated, and its lost content is treated as damage.
     fn writable(&self) -> io::Result<File> {
         OpenOptions::new().write(true).create(true).truncate(false).open(&self.path)
-    }
-
-    fn index(&self) -> MutexGuard<'_, BTreeMap<i64, u64>> {
-        self.index.lock()
     }
 
     /// Reads up to `max_bytes` of batches, from the one that contains `offset`.
@@ -321,7 +317,8 @@ impl Segment {
         offset: i64,
         mut each: impl FnMut(&Batch, Position) -> bool,
     ) -> io::Result<()> {
-        let entry = self.index().range(..=offset).next_back().map(|(&offset, &at)| Position { offset, at });
+        let entry =
+            self.index.lock().range(..=offset).next_back().map(|(&offset, &at)| Position { offset, at });
         let mut position = entry.unwrap_or_else(|| self.start());
         let (end, mut begin, mut buffer) = (self.bytes(), position.at, Vec::new());
         let mut indexed = position.at;
@@ -334,7 +331,7 @@ impl Segment {
             }
             let batch = self.header(&buffer[within..], position)?;
             if position.at >= indexed + INDEX_INTERVAL_BYTES {
-                self.index().insert(position.offset, position.at);
+                self.index.lock().insert(position.offset, position.at);
                 indexed = position.at;
             }
             if !each(&batch, position) {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
@@ -59,7 +59,7 @@ pub(super) fn evict<'a, K: Copy>(
 ) -> Vec<K> {
     let mut aborted = Vec::new();
     while total.is_exceeded() {
-        let held = outboxes.clone().map(|(key, outbox)| (outbox.lock().bytes, key, outbox));
+        let held = outboxes.clone().map(|(key, outbox)| (outbox.state.lock().bytes, key, outbox));
         let Some((bytes, key, outbox)) = held.max_by_key(|(bytes, ..)| *bytes) else { break };
         if bytes <= SPARED_BYTES {
             break;
@@ -136,13 +136,9 @@ impl Outbox {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Adds complete packets. Returns false if the outbox has overflowed, which aborts the connection.
     pub(super) fn push(&self, bytes: Bytes) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.end.is_some() {
             return true;
         }
@@ -163,14 +159,14 @@ impl Outbox {
 
     /// Closes the connection after the queued bytes.
     pub(super) fn close(&self) {
-        self.lock().end.get_or_insert(End::Orderly);
+        self.state.lock().end.get_or_insert(End::Orderly);
         self.changed.notify_one();
         self.closing.notify_one();
     }
 
     /// Closes the connection at once, and drops the queued bytes.
     fn abort(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.end = Some(End::Now);
         state.queue = Vec::new();
         self.total.bytes.fetch_sub(std::mem::take(&mut state.bytes), Ordering::Relaxed);
@@ -181,20 +177,20 @@ impl Outbox {
     /// Whether there is capacity for further replies. If not, the connection's task notifies the owner when
     /// there is.
     pub(super) fn has_capacity(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.is_owner_waiting = state.bytes > PAUSE_READING_BYTES;
         !state.is_owner_waiting
     }
 
     /// Whether the client has read anything since the last call.
     pub(super) fn has_progressed(&self) -> bool {
-        std::mem::take(&mut self.lock().has_progressed)
+        std::mem::take(&mut self.state.lock().has_progressed)
     }
 
     async fn next(&self) -> Next {
         loop {
             {
-                let mut state = self.lock();
+                let mut state = self.state.lock();
                 if !state.queue.is_empty() {
                     let queue = std::mem::take(&mut state.queue);
                     let overhead = queue.len() * CHUNK_OVERHEAD_BYTES;
@@ -212,7 +208,7 @@ impl Outbox {
 
     /// Records that bytes were written. Returns true if the owner is to be notified of capacity.
     fn written(&self, bytes: usize) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.end == Some(End::Now) {
             return false;
         }
@@ -311,7 +307,7 @@ impl Outbox {
 
 impl Drop for Outbox {
     fn drop(&mut self) {
-        self.total.bytes.fetch_sub(self.lock().bytes, Ordering::Relaxed);
+        self.total.bytes.fetch_sub(self.state.lock().bytes, Ordering::Relaxed);
     }
 }
 
@@ -366,7 +362,7 @@ mod tests {
         });
         let sent = outbox.drain(&mut half, STALL, &owner);
         let all_taken = async {
-            while outbox.lock().bytes > 0 {
+            while outbox.state.lock().bytes > 0 {
                 sleep(Duration::from_secs(1)).await;
             }
         };
@@ -428,7 +424,7 @@ mod tests {
         );
         assert_eq!(
             total.bytes.load(Ordering::Relaxed),
-            outboxes.iter().map(|o| o.lock().bytes).sum::<usize>()
+            outboxes.iter().map(|o| o.state.lock().bytes).sum::<usize>()
         );
         drop(outboxes);
         assert_eq!(total.bytes.load(Ordering::Relaxed), 0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
 use quorumkv_node::{AddressBook, Dialer, Peers};
@@ -47,34 +47,30 @@ impl LocalServer {
     }
 
     pub(super) fn situation(&self) -> Situation {
-        self.lock().situation.clone()
+        self.shared.lock().situation.clone()
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Situation)) {
-        change(&mut self.lock().situation);
+        change(&mut self.shared.lock().situation);
     }
 
     pub(super) fn set_members(&self, members: &Configuration) {
-        self.lock().members.clone_from(members);
+        self.shared.lock().members.clone_from(members);
     }
 
     pub(super) fn set_reaches_all(&self, reaches_all: bool) {
-        self.lock().reaches_all = reaches_all;
+        self.shared.lock().reaches_all = reaches_all;
     }
 
     /// Whether a member or a listed server is missing, so that another ensemble may run in its place.
     pub(super) fn misses_servers(&self) -> bool {
-        let shared = self.lock();
+        let shared = self.shared.lock();
         !(shared.reaches_all && shared.situation.is_complete())
     }
 
     fn answer(&self) -> Answer {
-        let shared = self.lock();
+        let shared = self.shared.lock();
         shared.situation.answer(&shared.members)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock()
     }
 }
 

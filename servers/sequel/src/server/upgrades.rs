@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::servers::{FEATURE_LEVEL, ServerInfo};
 
@@ -24,7 +24,7 @@ impl Upgrades {
 
     /// The last result, unless it has expired. The error is the name of an older server.
     pub(super) fn known(&self) -> Option<Result<(), String>> {
-        let (result, at) = self.last().clone()?;
+        let (result, at) = self.last.lock().clone()?;
         (result.is_ok() || at.elapsed() < RECHECK_AFTER).then_some(result)
     }
 
@@ -35,11 +35,7 @@ impl Upgrades {
     ) -> Result<(), String> {
         let older = servers.find(|(name, about)| *name != self.name && about.feature_level < FEATURE_LEVEL);
         let result = older.map_or(Ok(()), |(name, _)| Err(name));
-        *self.last() = Some((result.clone(), Instant::now()));
+        *self.last.lock() = Some((result.clone(), Instant::now()));
         result
-    }
-
-    fn last(&self) -> MutexGuard<'_, Option<(Result<(), String>, Instant)>> {
-        self.last.lock()
     }
 }

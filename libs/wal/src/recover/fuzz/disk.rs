@@ -2,7 +2,9 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::image::SEGMENT;
 use crate::disk;
@@ -34,7 +36,7 @@ impl Disk {
     /// The bytes of the last segment.
     pub(super) fn last(&self) -> Vec<u8> {
         let (_, content) = self.0.last().expect("there is one");
-        content.0.lock().expect("the lock is not poisoned").clone()
+        content.0.lock().clone()
     }
 
     fn find(&self, path: &Path) -> io::Result<Arc<Content>> {
@@ -87,12 +89,12 @@ impl Files for Disk {
 impl LogFile for Content {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let at = usize::try_from(offset).map_err(io::Error::other)?;
-        self.0.lock().expect("the lock is not poisoned")[at..at + bytes.len()].copy_from_slice(bytes);
+        self.0.lock()[at..at + bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        let content = self.0.lock().expect("the lock is not poisoned");
+        let content = self.0.lock();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
         let part = content.get(from..from + bytes.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         bytes.copy_from_slice(part);
@@ -104,6 +106,6 @@ impl LogFile for Content {
     }
 
     fn read_all(&self, _: bool) -> io::Result<Vec<u8>> {
-        Ok(self.0.lock().expect("the lock is not poisoned").clone())
+        Ok(self.0.lock().clone())
     }
 }

@@ -3,10 +3,11 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_wal::Operation;
 
@@ -26,7 +27,7 @@ impl Recorder {
         let recorder = self.clone();
         let hook = move |operation, path: &Path| {
             if !path.components().any(|part| part.as_os_str() == "log") {
-                recorder.0.lock().expect("the lock is not poisoned").push((operation, path.to_owned()));
+                recorder.0.lock().push((operation, path.to_owned()));
             }
             Ok(())
         };
@@ -35,7 +36,7 @@ impl Recorder {
 
     /// The operations since the last call.
     fn take(&self) -> Vec<(Operation, PathBuf)> {
-        std::mem::take(&mut *self.0.lock().expect("the lock is not poisoned"))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

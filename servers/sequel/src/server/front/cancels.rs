@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 use super::rights::Rights;
@@ -43,20 +43,16 @@ impl Cancels {
     pub(super) fn register(&self, key: &[u8], rights: Rights) -> Registration<'_> {
         let key = Key(key.to_vec());
         let cancelled = Arc::default();
-        self.sessions().insert(key.clone(), (rights, Arc::clone(&cancelled)));
+        self.sessions.lock().insert(key.clone(), (rights, Arc::clone(&cancelled)));
         Registration { cancels: self, key, cancelled }
     }
 
     /// Waits for the turn of a request, and returns the rights of its session. `None` at once if it names no
     /// open session.
     pub(super) async fn admit(&self, request: &[u8]) -> Option<(Rights, SemaphorePermit<'_>)> {
-        let (rights, cancelled) = self.sessions().get(&Key(request.get(HEADER..)?.to_vec()))?.clone();
+        let (rights, cancelled) = self.sessions.lock().get(&Key(request.get(HEADER..)?.to_vec()))?.clone();
         cancelled.notify_waiters();
         Some((rights, self.turns.acquire().await.ok()?))
-    }
-
-    fn sessions(&self) -> MutexGuard<'_, HashMap<Key, (Rights, Arc<Notify>)>> {
-        self.sessions.lock()
     }
 }
 
@@ -76,7 +72,7 @@ impl Registration<'_> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.cancels.sessions().remove(&self.key);
+        self.cancels.sessions.lock().remove(&self.key);
     }
 }
 

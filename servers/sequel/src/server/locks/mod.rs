@@ -6,7 +6,7 @@ mod store;
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
@@ -77,17 +77,13 @@ impl Locks {
     pub(super) async fn client(&self) -> LockClient<'_> {
         // If that stays unknown, the client is warned as during an upgrade.
         let _ = timeout(STORE_TIMEOUT, self.enabled.subscribe().wait_for(Option::is_some)).await;
-        let mut demand = self.demand();
+        let mut demand = self.demand.lock();
         demand.last_client += 1;
         LockClient { locks: self, id: demand.last_client }
     }
 
     fn is_enabled(&self) -> bool {
         *self.enabled.borrow() == Some(true)
-    }
-
-    fn demand(&self) -> MutexGuard<'_, Demand> {
-        self.demand.lock()
     }
 }
 
@@ -108,7 +104,8 @@ impl LockClient<'_> {
     }
 
     pub(super) fn held(&self) -> BTreeSet<Lock> {
-        self.locks.demand().clients.get(&self.id).map(|holdings| holdings.locks.clone()).unwrap_or_default()
+        let demand = self.locks.demand.lock();
+        demand.clients.get(&self.id).map(|holdings| holdings.locks.clone()).unwrap_or_default()
     }
 
     /// Takes a lock, and returns the position from which a database has the writes of its earlier holders; `None`
@@ -116,7 +113,7 @@ impl LockClient<'_> {
     pub(super) async fn acquire(&self, lock: Lock, waits: bool) -> Option<Result<u64, Denial>> {
         let (reply, answer) = oneshot::channel();
         {
-            let mut demand = self.locks.demand();
+            let mut demand = self.locks.demand.lock();
             demand.requests.retain(|request| request.client != self.id);
             demand.requests.push(LockRequest { client: self.id, lock, waits, reply });
         }
@@ -148,7 +145,7 @@ impl LockClient<'_> {
     pub(super) async fn cover_turn(&self) -> bool {
         let Some(own) = self.lease() else { return true };
         let position = self.locks.orderer.position() + 1;
-        self.locks.demand().position = position;
+        self.locks.demand.lock().position = position;
         tokio::select! {
             session = self.locks.session() => session.is_some_and(|session| session.id() == own),
             () = self.lost() => false,
@@ -156,12 +153,12 @@ impl LockClient<'_> {
     }
 
     fn lease(&self) -> Option<i64> {
-        self.locks.demand().clients.get(&self.id).map(|holdings| holdings.lease)
+        self.locks.demand.lock().clients.get(&self.id).map(|holdings| holdings.lease)
     }
 
     /// Returns whether there were any.
     fn release_others(&self, kept: &BTreeSet<Lock>, reply: Option<oneshot::Sender<()>>) -> bool {
-        let mut demand = self.locks.demand();
+        let mut demand = self.locks.demand.lock();
         let mut count = demand.requests.extract_if(.., |request| request.client == self.id).count();
         if let Some(Holdings { locks, .. }) = demand.clients.get_mut(&self.id) {
             count += locks.difference(kept).count();

@@ -75,7 +75,7 @@ impl Locks {
                 },
                 None => self.demand_changed.notified().await,
             }
-            let releases = std::mem::take(&mut self.demand().releases);
+            let releases = std::mem::take(&mut self.demand.lock().releases);
             watch = loop {
                 match self.reconcile(&self.session().await?, &mut registered).await {
                     Ok(watch) => break watch,
@@ -104,7 +104,8 @@ impl Locks {
         let mut watch = None;
         loop {
             // A later request must not be refused because of a table that was read before it.
-            let requests: Vec<_> = self.demand().requests.iter().map(super::LockRequest::subject).collect();
+            let requests: Vec<_> =
+                self.demand.lock().requests.iter().map(super::LockRequest::subject).collect();
             let decided = self.update(session, |table| self.apply(table, server, &requests)).await?;
             let has_waiters = decided.len() < requests.len();
             self.answer(server, decided);
@@ -117,7 +118,7 @@ impl Locks {
     }
 
     fn apply(&self, table: &mut LockTable, server: i64, requests: &[(u64, Lock, bool)]) -> Vec<Decided> {
-        let demand = self.demand();
+        let demand = self.demand.lock();
         table.retain(self.orderer.position().max(demand.position), |claim| {
             let client = claim.owner.client;
             claim.owner.server != server
@@ -134,7 +135,7 @@ impl Locks {
 
     /// A client that has withdrawn its request has also asked for another pass, which removes its claim.
     fn answer(&self, lease: i64, decided: Vec<Decided>) {
-        let mut demand = self.demand();
+        let mut demand = self.demand.lock();
         for (subject, result) in decided {
             let Some(at) = demand.requests.iter().position(|request| request.subject() == subject) else {
                 continue;

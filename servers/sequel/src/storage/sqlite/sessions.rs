@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::{fmt, io, thread};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::local::{self, Interrupts};
 use super::session::Session;
@@ -63,24 +63,20 @@ impl Sessions {
 
     /// Cancels a session's running query, if any. `process` and `secret` come from its `BackendKeyData`.
     pub fn cancel(&self, process: i32, secret: i32) {
-        if let Some(handles) = lock(&self.running).get(&(process, secret)) {
+        if let Some(handles) = self.running.lock().get(&(process, secret)) {
             handles.lock().iter().for_each(|handle| handle.interrupt());
         }
     }
-}
-
-fn lock(running: &Running) -> MutexGuard<'_, HashMap<(i32, i32), Interrupts>> {
-    running.lock()
 }
 
 fn serve(path: &Path, running: &Running, settings: Settings, mut stream: UnixStream) -> io::Result<()> {
     let key = (PROCESS.fetch_add(1, Ordering::Relaxed), rand::random());
     match local::open(path, key.0, settings) {
         Ok((connection, shared)) => {
-            lock(running).insert(key, Arc::clone(&shared.interrupts));
+            running.lock().insert(key, Arc::clone(&shared.interrupts));
             let connections = Connections::new(connection);
             let ended = Session::new(&connections, shared, path.to_owned(), stream).serve(key.0, key.1);
-            lock(running).remove(&key);
+            running.lock().remove(&key);
             ended
         }
         Err(error) => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{Question, Subject, errors};
@@ -129,16 +129,12 @@ impl<'a> Agent<'a> {
             let exists = self.client.find_table().await.ok_or_else(|| errors::unavailable(NO_ZOOKEEPER))?;
             return if exists { Err(errors::upgraded()) } else { Ok(()) };
         }
-        if self.adopted().is_empty() {
+        if self.adopted.lock().is_empty() {
             return Ok(());
         }
         // A lock that has outlasted the rollback would also outlast the transaction of each applier.
         let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
-        if self.adopted().is_disjoint(&held) { Ok(()) } else { Err(errors::kept_by_appliers()) }
-    }
-
-    fn adopted(&self) -> MutexGuard<'_, BTreeSet<Lock>> {
-        self.adopted.lock()
+        if self.adopted.lock().is_disjoint(&held) { Ok(()) } else { Err(errors::kept_by_appliers()) }
     }
 
     /// Cancels a statement that holds up all writes while it waits for a lock which only its database knows of.
@@ -151,7 +147,7 @@ impl<'a> Agent<'a> {
     /// Makes the session's locks in the cluster those in its database. Returns whether there are any.
     async fn follow_database(&self) -> Result<bool, Message> {
         let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
-        self.adopted().retain(|lock| held.contains(lock));
+        self.adopted.lock().retain(|lock| held.contains(lock));
         self.client.retain(&held).await;
         for lock in held.difference(&self.client.held()) {
             self.acquire(*lock, false).await?.map_err(errors::denied)?;
@@ -198,7 +194,7 @@ impl<'a> Agent<'a> {
         let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
         for lock in held.difference(&self.client.held()) {
             if stance != Stance::Waits {
-                self.adopted().insert(*lock);
+                self.adopted.lock().insert(*lock);
                 self.wait(*lock, stance, None).await?;
             } else if self.acquire(*lock, false).await?.map_err(errors::denied)? > position {
                 return Err(errors::unwrapped());

@@ -9,7 +9,7 @@ mod purity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rusqlite::hooks::{Action, AuthAction, AuthContext};
 use rusqlite::{Connection, ErrorCode};
 
@@ -92,7 +92,7 @@ impl Checks {
         let checks = self.clone();
         connection.update_hook(Some(move |action: Action, _: &str, table: &str, rowid: i64| {
             let may_be_random = action == Action::SQLITE_INSERT && RANDOM_ROWIDS.contains(&rowid);
-            let mut state = checks.state();
+            let mut state = checks.state.lock();
             state.exhausted.extend((rowid == i64::MAX).then(|| table.to_owned()));
             if let Some(rowids) = state.rowids.get_mut(table) {
                 (rowids.lowest, rowids.highest) = (rowids.lowest.min(rowid), rowids.highest.max(rowid));
@@ -107,12 +107,12 @@ impl Checks {
 
     /// Handles a reset of the connection's counters.
     pub(super) fn reset(&self) {
-        self.state().has_changes = false;
+        self.state.lock().has_changes = false;
     }
 
     /// Handles the start of a transaction of the applier.
     pub(super) fn begin(&self) {
-        self.state().exhausted.clear();
+        self.state.lock().exhausted.clear();
     }
 
     /// Checks a statement that is about to run.
@@ -122,7 +122,7 @@ impl Checks {
         for table in &usage.targets {
             had_largest.extend(has_largest_rowid(connection, table)?.then(|| table.clone()));
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.had_largest = had_largest;
         state.rowids.clear();
         state.changed_before = connection.total_changes();
@@ -131,10 +131,10 @@ impl Checks {
 
     /// Checks a statement that has succeeded.
     pub(super) fn after(&self, connection: &Connection, tag: &Tag, usage: &Usage) -> Result<(), Message> {
-        self.state().has_changes |= matches!(tag, Tag::Changes(_));
-        let rowids = std::mem::take(&mut self.state().rowids);
+        self.state.lock().has_changes |= matches!(tag, Tag::Changes(_));
+        let rowids = std::mem::take(&mut self.state.lock().rowids);
         for (table, rowids) in rowids.iter().filter(|(_, rowids)| rowids.may_be_random) {
-            let had_largest = rowids.highest == i64::MAX || self.state().had_largest.contains(table);
+            let had_largest = rowids.highest == i64::MAX || self.state.lock().had_largest.contains(table);
             // The authorizer does not name the tables behind a virtual one.
             if had_largest || has_largest_rowid(connection, table)? {
                 let message = format!(
@@ -188,7 +188,7 @@ impl Checks {
 
     /// The number of rows that the last statement has changed, with those of triggers and foreign keys.
     pub(super) fn total_changes(&self, connection: &Connection) -> u64 {
-        connection.total_changes() - self.state().changed_before
+        connection.total_changes() - self.state.lock().changed_before
     }
 
     /// SQLite reports the end of an `AUTOINCREMENT` as a full disk, for which every server would wait forever.
@@ -197,7 +197,7 @@ impl Checks {
         let query = "SELECT 1 FROM sqlite_sequence WHERE name = ? AND seq = ?";
         // The error may have rolled back the transaction that has reached the end, or created the table.
         let (is_known, definitions) =
-            (self.state().exhausted.contains(table), definitions(connection, table)?);
+            (self.state.lock().exhausted.contains(table), definitions(connection, table)?);
         let is_exhausted = if definitions.iter().any(has_sequence) {
             is_known || connection.prepare(query)?.exists((table, i64::MAX))?
         } else {
@@ -210,10 +210,6 @@ impl Checks {
             ));
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
