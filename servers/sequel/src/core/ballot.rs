@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// The request that a ballot decides.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Question {
+pub struct BallotSubject {
     /// The position of its batch.
     pub position: u64,
     /// Its timestamp, which is unique.
@@ -54,7 +54,7 @@ pub struct Voter<'a> {
 
 /// The result of a ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Count<'a> {
+pub enum Tally<'a> {
     /// The error is the request's result.
     Agreed,
     /// This server has advanced past the request without the error.
@@ -75,12 +75,12 @@ impl Ballot {
     /// the ballot `is_overdue`. After that only serving servers count, and only the sender if a majority has
     /// voted.
     #[must_use]
-    pub fn count<'a>(&self, position: u64, voters: &[Voter<'a>], is_overdue: bool) -> Count<'a> {
+    pub fn tally<'a>(&self, position: u64, voters: &[Voter<'a>], is_overdue: bool) -> Tally<'a> {
         if mutant!(AgreementForgotten => false, else self.agreed) {
-            return Count::Agreed;
+            return Tally::Agreed;
         }
         if let Some(voter) = voters.iter().find(|voter| voter.position > position) {
-            return Count::Passed(voter.name);
+            return Tally::Passed(voter.name);
         }
         let has_majority = self.has_majority(voters);
         let is_awaited = |voter: &&Voter<'_>| {
@@ -91,7 +91,7 @@ impl Ballot {
             }
         };
         let mut silent = voters.iter().filter(|voter| voter.runs && !self.failed.contains(voter.name));
-        silent.find(is_awaited).map_or(Count::Agreed, |voter| Count::Awaited(voter.name))
+        silent.find(is_awaited).map_or(Tally::Agreed, |voter| Tally::Awaited(voter.name))
     }
 }
 
@@ -108,18 +108,18 @@ mod tests {
         let at = |name, position| Voter { name, position, runs: true, serves: true, is_sender: false };
         let with = |third| [at("a", 7), at("b", 7), third];
         let two = ballot(&["a", "b"]);
-        assert_eq!(ballot(&["a", "b", "c"]).count(7, &with(at("c", 5)), false), Count::Agreed);
-        assert_eq!(two.count(7, &with(at("c", 5)), false), Count::Awaited("c"));
-        assert_eq!(two.count(7, &with(at("c", 5)), true), Count::Agreed);
-        assert_eq!(ballot(&["a"]).count(7, &with(at("c", 5)), true), Count::Awaited("b"));
-        assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 7) }), false), Count::Agreed);
-        assert_eq!(two.count(7, &with(Voter { serves: false, ..at("c", 5) }), false), Count::Agreed);
-        assert_eq!(two.count(7, &with(Voter { serves: false, ..at("c", 7) }), false), Count::Awaited("c"));
+        assert_eq!(ballot(&["a", "b", "c"]).tally(7, &with(at("c", 5)), false), Tally::Agreed);
+        assert_eq!(two.tally(7, &with(at("c", 5)), false), Tally::Awaited("c"));
+        assert_eq!(two.tally(7, &with(at("c", 5)), true), Tally::Agreed);
+        assert_eq!(ballot(&["a"]).tally(7, &with(at("c", 5)), true), Tally::Awaited("b"));
+        assert_eq!(two.tally(7, &with(Voter { runs: false, ..at("c", 7) }), false), Tally::Agreed);
+        assert_eq!(two.tally(7, &with(Voter { serves: false, ..at("c", 5) }), false), Tally::Agreed);
+        assert_eq!(two.tally(7, &with(Voter { serves: false, ..at("c", 7) }), false), Tally::Awaited("c"));
         let stuck = [at("a", 7), Voter { serves: false, ..at("b", 7) }];
-        assert_eq!(ballot(&["a"]).count(7, &stuck, true), Count::Agreed);
-        assert_eq!(two.count(7, &with(Voter { is_sender: true, ..at("c", 7) }), true), Count::Awaited("c"));
+        assert_eq!(ballot(&["a"]).tally(7, &stuck, true), Tally::Agreed);
+        assert_eq!(two.tally(7, &with(Voter { is_sender: true, ..at("c", 7) }), true), Tally::Awaited("c"));
         // This server may have acknowledged the request to a client, so no majority can overrule it.
-        assert_eq!(two.count(7, &with(Voter { runs: false, ..at("c", 8) }), true), Count::Passed("c"));
-        assert_eq!(Ballot { agreed: true, ..two }.count(7, &with(at("c", 8)), false), Count::Agreed);
+        assert_eq!(two.tally(7, &with(Voter { runs: false, ..at("c", 8) }), true), Tally::Passed("c"));
+        assert_eq!(Ballot { agreed: true, ..two }.tally(7, &with(at("c", 8)), false), Tally::Agreed);
     }
 }

@@ -2,8 +2,8 @@
 
 use super::outcomes::Record;
 use super::request::Request;
-use super::turn::{Decision, Fill, Grant, Holder};
-use super::{Answer, Hold, Outcome, Standing, Step, Ticket, ballot};
+use super::turn::{Decision, Grant, Holder, TurnScript};
+use super::{Answer, Hold, Outcome, Progress, Step, Ticket, ballot};
 
 /// An event for the core.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub enum Input {
     /// ZooKeeper refuses a proposal, for this reason.
     ProposalRefused(String),
     /// The session that holds this turn has rolled back, and hands over its writes.
-    Fill(Ticket, Fill),
+    Fill(Ticket, TurnScript),
     /// A session gives up its turn, granted or not. It may still be writing.
     Withdraw(Ticket),
     /// The turn at this position is decided, by whichever server.
@@ -62,7 +62,7 @@ pub enum Input {
     /// Whether the tables of this database differ from those of a majority.
     Outvoted(bool),
     /// The database is open.
-    Opened(Standing),
+    Opened(Progress),
     /// The database cannot be opened.
     Unopened(String),
     /// The database has completed some or all of the submitted steps. An idle connection that breaks is
@@ -126,7 +126,7 @@ pub enum Output {
     /// Cancel the running step.
     Interrupt,
     /// Hold a ballot on whether this request fails on the other servers too.
-    Consult(ballot::Question),
+    Consult(ballot::BallotSubject),
     /// Answer a client.
     Answer(Ticket, Answer),
     /// Start or stop serving clients.

@@ -61,7 +61,7 @@ pub struct Hold {
 
 /// A database's progress in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Standing {
+pub struct Progress {
     /// The next position to apply.
     pub position: u64,
     /// The highest request timestamp so far, in microseconds.
@@ -225,13 +225,13 @@ impl Core {
             Input::Recorded(position, record) => self.applier.records.found(position, record),
             Input::Proposed(records) => self.applier.records.proposed(records),
             Input::ProposalRefused(reason) => self.applier.proposal_refused(now, &reason, &mut outputs),
-            Input::Fill(ticket, fill) => self.applier.fill(now, ticket, fill),
+            Input::Fill(ticket, script) => self.applier.fill(now, ticket, script),
             Input::Withdraw(ticket) => self.applier.withdraw(ticket, &mut self.sequencer, &mut outputs),
             Input::Decided(position, decision) => self.applier.decided(position, decision),
             Input::DecisionRefused(position) => self.applier.turns.refused(now, position),
             Input::Inquired(position, holder) => self.applier.inquired(now, position, holder),
             Input::Outvoted(outvoted) => self.applier.records.outvoted = outvoted,
-            Input::Opened(standing) => self.opened(now, standing, &mut outputs),
+            Input::Opened(progress) => self.opened(now, progress, &mut outputs),
             Input::Unopened(reason) => self.applier.unopened(now, reason),
             Input::Ran(outcome) => self.applier.ran(now, outcome, &mut self.sequencer, &mut outputs),
             Input::Consulted(shared) => self.applier.consulted(now, shared, &mut outputs),
@@ -274,10 +274,10 @@ impl Core {
     }
 
     /// Handles the opening or reopening of the database.
-    fn opened(&mut self, now: i64, standing: Standing, outputs: &mut Vec<Output>) {
-        let position = standing.position;
-        let last = standing.senders.get(&self.sequencer.sender()).copied().unwrap_or(0);
-        self.applier.opened(now, standing, &mut self.sequencer, outputs);
+    fn opened(&mut self, now: i64, progress: Progress, outputs: &mut Vec<Output>) {
+        let position = progress.position;
+        let last = progress.senders.get(&self.sequencer.sender()).copied().unwrap_or(0);
+        self.applier.opened(now, progress, &mut self.sequencer, outputs);
         self.reader.reset(position);
         // Batches that were executed but not answered were in flight when the connection broke.
         let lost = self.sequencer.reopened(last);

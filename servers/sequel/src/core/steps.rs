@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Reply, Standing};
+use super::{Progress, Reply};
 use crate::core::request::Request;
 
 /// The deduplication window, in positions: within it, a request with the same name gets the first one's
@@ -70,7 +70,7 @@ pub enum Step {
         /// The expected position of the database.
         previous: u64,
         /// The new progress, with the senders that have changed.
-        standing: Standing,
+        progress: Progress,
         /// Results of requests that clients have named.
         named: Vec<Named>,
     },

@@ -13,7 +13,7 @@ const ME: u64 = 7;
 fn server(position: u64) -> Core {
     let mut core = Core::new(ME);
     assert!(matches!(core.handle(0, Input::LogConnected)[..], [Output::Open]));
-    let outputs = core.handle(0, Input::Opened(Standing { position, ..Standing::default() }));
+    let outputs = core.handle(0, Input::Opened(Progress { position, ..Progress::default() }));
     assert_eq!(created(&outputs), [1], "its own request ends the replay");
     if position > 0 {
         // It is unknown how much of the database is durable.
@@ -103,8 +103,8 @@ fn steps(outputs: &[Output]) -> String {
         },
         Step::SetBack(sequences) => format!("set back {sequences:?}"),
         Step::Undo => "undo".to_owned(),
-        Step::Finish { previous, standing, named } => {
-            format!("finish {previous}-{} with {} names", standing.position, named.len())
+        Step::Finish { previous, progress, named } => {
+            format!("finish {previous}-{} with {} names", progress.position, named.len())
         }
         Step::Commit => "commit".to_owned(),
         Step::Rollback => "rollback".to_owned(),
@@ -226,7 +226,7 @@ fn a_database_that_lost_commits_catches_up_before_clients_are_served() {
     committed(&mut core, 1, &[""]);
     let outputs = fails(&mut core, 0, Failure::Lost("it is gone".to_owned()));
     assert!(matches!(outputs[..], [Output::Open, Output::Serve(false)]), "{outputs:?}");
-    let outputs = core.handle(0, Input::Opened(Standing::default()));
+    let outputs = core.handle(0, Input::Opened(Progress::default()));
     assert!(outputs.iter().any(|output| matches!(output, Output::Read(0))), "{outputs:?}");
     assert_eq!(core.position(), 0);
     assert!(!core.is_serving());
@@ -244,7 +244,7 @@ fn an_in_doubt_commit_is_resolved_on_reconnect() {
         fails(&mut core, 0, Failure::Lost("it is gone".to_owned()));
         // Each position so far is a batch of this server.
         let senders = BTreeMap::from([(ME, position)]);
-        let outputs = core.handle(0, Input::Opened(Standing { position, time: 5, senders }));
+        let outputs = core.handle(0, Input::Opened(Progress { position, time: 5, senders }));
         assert_eq!(answers(outputs), expected.map(|answer| (1, answer)).into_iter().collect::<Vec<_>>());
     }
 }

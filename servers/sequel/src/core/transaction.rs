@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
-use super::ballot::Question;
+use super::ballot::BallotSubject;
 use super::outcomes::{self, Executed, REPEATED};
 use super::ownership::marked;
 use super::reader::Entry;
-use super::{DEDUPLICATION_WINDOW, Done, Moment, Named, Reply, Standing, Step};
+use super::{DEDUPLICATION_WINDOW, Done, Moment, Named, Progress, Reply, Step};
 use crate::core::request::Request;
 
 /// A position that is not checked. Only a deliberate bug uses it.
@@ -21,7 +21,7 @@ pub(super) struct Transaction {
     /// The entries of the log, and whether each is executed.
     pub(super) entries: Vec<(Entry, bool)>,
     /// The progress after it, with the senders that have changed.
-    pub(super) end: Standing,
+    pub(super) end: Progress,
     /// Whether the commit has to be on disk.
     pub(super) durable: bool,
     /// Whether a failed request can be rolled back on its own.
@@ -63,7 +63,7 @@ struct Job {
 
 impl Transaction {
     /// Creates an empty transaction.
-    pub(super) fn new(end: Standing, durable: bool, savepoints: bool) -> Self {
+    pub(super) fn new(end: Progress, durable: bool, savepoints: bool) -> Self {
         Self { end, durable, savepoints, ..Self::default() }
     }
 
@@ -159,7 +159,7 @@ impl Transaction {
         });
         steps.push(Step::Finish {
             previous: mutant!(PositionNotCompared => ANYWHERE, else stored),
-            standing: self.end.clone(),
+            progress: self.end.clone(),
             named: self.named.clone(),
         });
         if !self.jobs.iter().any(|job| job.request.is_write()) {
@@ -238,11 +238,11 @@ impl Transaction {
     }
 
     /// The ballot subject for the first pending request.
-    pub(super) fn question(&self, needs_majority: bool) -> Option<Question> {
+    pub(super) fn ballot_subject(&self, needs_majority: bool) -> Option<BallotSubject> {
         let Moment { position, time, .. } =
             self.jobs.iter().skip(self.done).find(|job| job.reply.is_none())?.moment;
         let (entry, _) = self.entries.iter().find(|(entry, _)| entry.position == position)?;
-        Some(Question { position, time, sender: entry.batch.as_ref()?.sender, needs_majority })
+        Some(BallotSubject { position, time, sender: entry.batch.as_ref()?.sender, needs_majority })
     }
 
     /// Makes an error the result of the first pending request.

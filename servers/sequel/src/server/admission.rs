@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::log::{number, request_path, skipped_path};
-use crate::core::Standing;
+use crate::core::Progress;
 use crate::core::request::Batch;
 use crate::storage::{DatabaseError, Identity};
 
@@ -125,16 +125,16 @@ pub(super) async fn found(session: &Session, root: &str) -> Result<(), DatabaseE
 pub(super) async fn continues(
     session: &Session,
     root: &str,
-    standing: &Standing,
+    progress: &Progress,
 ) -> Result<bool, OperationError> {
-    let Some(last) = standing.position.checked_sub(1) else { return Ok(true) };
+    let Some(last) = progress.position.checked_sub(1) else { return Ok(true) };
     if last < trimmed(session, root).await? {
         return Ok(true);
     }
     let number = number(last);
     match session.read(&request_path(root, number)).await? {
         Some((data, _)) => Ok(Batch::decode(&data).map_or(true, |batch| {
-            standing.senders.get(&batch.sender).is_some_and(|last| batch.number <= *last)
+            progress.senders.get(&batch.sender).is_some_and(|last| batch.number <= *last)
         })),
         None => Ok(session.read(&skipped_path(root, number)).await?.is_some()),
     }

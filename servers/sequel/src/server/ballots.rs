@@ -8,7 +8,7 @@ use quorumkv_zookeeper::{OperationError, Session};
 use tokio::time::{Instant, sleep};
 
 use super::servers::list;
-use crate::core::ballot::{Ballot, Count, Question, Voter};
+use crate::core::ballot::{Ballot, BallotSubject, Tally, Voter};
 
 /// After this time a majority decides. A server that has succeeded publishes its position within a second.
 const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,16 +23,16 @@ pub(super) async fn consult(
     session: &Session,
     root: &str,
     name: &str,
-    question: Question,
+    subject: BallotSubject,
 ) -> Result<Result<(), String>, OperationError> {
-    let path = format!("{root}/failed/{}", question.position);
+    let path = format!("{root}/failed/{}", subject.position);
     let begun = Instant::now();
     loop {
         let mut servers = list(session, root).await?;
         // An outvoted database has no vote.
         servers.retain(|_, (about, _)| !about.outvoted);
         // The position that this server has published may be from before a crash of its database.
-        servers.entry(name.to_owned()).or_default().0.position = question.position;
+        servers.entry(name.to_owned()).or_default().0.position = subject.position;
         let voters: Vec<Voter<'_>> = servers
             .iter()
             .map(|(name, (about, runs))| Voter {
@@ -40,20 +40,20 @@ pub(super) async fn consult(
                 position: about.position,
                 runs: *runs,
                 serves: about.serving,
-                is_sender: about.sender == question.sender,
+                is_sender: about.sender == subject.sender,
             })
             .collect();
         let stored = session.read(&path).await?;
         let mut ballots: BTreeMap<i64, Ballot> =
             stored.as_ref().and_then(|(data, _)| serde_json::from_slice(data).ok()).unwrap_or_default();
-        let ballot = ballots.entry(question.time).or_default();
+        let ballot = ballots.entry(subject.time).or_default();
         if ballot.agreed {
             return Ok(Ok(()));
         }
         let is_new = ballot.failed.insert(name.to_owned());
-        let count = ballot.count(question.position, &voters, begun.elapsed() >= BALLOT_TIMEOUT);
-        let is_enough = !question.needs_majority || ballot.has_majority(&voters);
-        ballot.agreed = count == Count::Agreed && is_enough;
+        let tally = ballot.tally(subject.position, &voters, begun.elapsed() >= BALLOT_TIMEOUT);
+        let is_enough = !subject.needs_majority || ballot.has_majority(&voters);
+        ballot.agreed = tally == Tally::Agreed && is_enough;
         if is_new || ballot.agreed {
             let data = serde_json::to_vec(&ballots).unwrap_or_default();
             let is_stored = match stored {
@@ -64,23 +64,23 @@ pub(super) async fn consult(
                 continue;
             }
         }
-        match count {
-            Count::Agreed if is_enough => return Ok(Ok(())),
-            Count::Agreed => {
+        match tally {
+            Tally::Agreed if is_enough => return Ok(Ok(())),
+            Tally::Agreed => {
                 return Ok(Err(
                     "this may be corruption, and too few other servers are running to decide".to_owned()
                 ));
             }
-            Count::Passed(other) => {
+            Tally::Passed(other) => {
                 return Ok(Err(format!(
                     "{other} has no such error, so give this database the packages, roles and privileges \
                      that it had before this write"
                 )));
             }
-            Count::Awaited(other) if begun.elapsed() >= GIVE_UP => {
+            Tally::Awaited(other) if begun.elapsed() >= GIVE_UP => {
                 return Ok(Err(format!("{other} has not yet reported whether it has this error too")));
             }
-            Count::Awaited(_) => sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await,
+            Tally::Awaited(_) => sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await,
         }
     }
 }

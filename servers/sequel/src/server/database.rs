@@ -15,9 +15,9 @@ use super::log::hold;
 use super::owner::Run;
 use super::servers::{differing_installations, list};
 use super::{AuditResult, Event, Status};
-use crate::core::ballot::Question;
+use crate::core::ballot::BallotSubject;
 use crate::core::request::Work;
-use crate::core::{Failure, Input, Outcome, Standing, Step};
+use crate::core::{Failure, Input, Outcome, Progress, Step};
 use crate::storage::postgres::Redefinitions;
 use crate::storage::{Database, DatabaseError, Installation, Instance, Interrupter};
 
@@ -72,14 +72,14 @@ impl<D: Database> DatabaseTask<D> {
             };
             let event = match run? {
                 Run::Open => match self.open().await {
-                    Ok(standing) => Event::Input(Input::Opened(standing)),
+                    Ok(progress) => Event::Input(Input::Opened(progress)),
                     Err(DatabaseError::Unavailable(reason)) => {
                         warn!(reason, "the database is not available; trying again");
                         Event::Input(Input::Unopened(reason))
                     }
                     Err(DatabaseError::Refused(reason)) => Event::Stop(reason),
                 },
-                Run::Consult(question) => Event::Input(self.consult(question).await),
+                Run::Consult(subject) => Event::Input(self.consult(subject).await),
                 Run::Steps(steps) => Event::Input(Input::Ran(self.execute_and_compare(steps).await)),
             };
             if self.context.events.send(event).await.is_err() {
@@ -135,11 +135,11 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
-    async fn consult(&mut self, question: Question) -> Input {
+    async fn consult(&mut self, subject: BallotSubject) -> Input {
         let TaskContext { session, root, name, .. } = &mut self.context;
         let shared = async {
             let session = connected(session).await.map_err(|error| error.to_string())?;
-            consult(&session, root, name, question).await.map_err(|error| error.to_string())?
+            consult(&session, root, name, subject).await.map_err(|error| error.to_string())?
         };
         tokio::select! {
             shared = shared => Input::Consulted(shared),
@@ -147,7 +147,7 @@ impl<D: Database> DatabaseTask<D> {
         }
     }
 
-    async fn open(&mut self) -> Result<Standing, DatabaseError> {
+    async fn open(&mut self) -> Result<Progress, DatabaseError> {
         let identity = self.database.connect().await?;
         self.interrupter = self.database.interrupter();
         // The database may have lost commits, or have one whose response was lost.
@@ -167,23 +167,23 @@ impl<D: Database> DatabaseTask<D> {
                 }
             }
         }
-        let standing = self.database.standing().await?;
+        let progress = self.database.progress().await?;
         let unavailable = |error: OperationError| DatabaseError::Unavailable(error.to_string());
         let trimmed = trimmed(&session, &self.context.root).await.map_err(unavailable)?;
-        if !continues(&session, &self.context.root, &standing).await.map_err(unavailable)? {
+        if !continues(&session, &self.context.root, &progress).await.map_err(unavailable)? {
             return Err(DatabaseError::Refused(format!(
                 "this database is at position {}, but the log in ZooKeeper lacks the batch that it \
                  executed last: ZooKeeper was restored from an older state; \
                  docs/sequeld/recovery.md#a-lost-log describes the recovery",
-                standing.position
+                progress.position
             )));
         }
-        if standing.position < trimmed {
+        if progress.position < trimmed {
             return Err(DatabaseError::Refused(format!(
                 "this database is at position {}, and the requests up to {trimmed} are deleted, because it \
                  was offline for too long. Give it a copy of another server's database: sequeld copy \
                  --from HOST:PORT --database …",
-                standing.position
+                progress.position
             )));
         }
         let mut others = list(&session, &self.context.root).await.map_err(unavailable)?;
@@ -207,8 +207,8 @@ impl<D: Database> DatabaseTask<D> {
         let hold = hold(&session, &self.context.root).await.map_err(unavailable)?;
         // The owner may have stopped.
         let _ = self.context.events.send(Event::Input(Input::Hold(hold))).await;
-        info!(position = standing.position, "opened the database");
-        Ok(standing)
+        info!(position = progress.position, "opened the database");
+        Ok(progress)
     }
 }
 

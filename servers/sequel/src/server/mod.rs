@@ -38,7 +38,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::request::Request;
-use crate::core::turn::{Fill, Grant, OpenTurn};
+use crate::core::turn::{Grant, OpenTurn, TurnScript};
 use crate::core::{Answer, Hold, Input};
 use crate::server::front::{Backend, Front, Readers, TurnLimits};
 use crate::storage::Installation;
@@ -171,12 +171,12 @@ enum Event {
     AuditResult(AuditResult),
     Input(Input),
     Order(Request, oneshot::Sender<Answer>),
-    /// A session orders a turn. It withdraws it by dropping the sender of `fill`.
+    /// A session orders a turn. It withdraws it by dropping the sender of `script`.
     Turn {
         request: Request,
         reply: oneshot::Sender<Answer>,
         grant: oneshot::Sender<Grant>,
-        fill: oneshot::Receiver<Fill>,
+        script: oneshot::Receiver<TurnScript>,
     },
     Stop(String),
 }

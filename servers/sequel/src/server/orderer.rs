@@ -13,7 +13,7 @@ use super::servers::{self, ServerInfo};
 use super::upgrades::Upgrades;
 use super::{Event, Status, admission, roles};
 use crate::core::request::{Request, SQLITE_CHECKS, Work};
-use crate::core::turn::{Fill, Grant, OpenTurn};
+use crate::core::turn::{Grant, OpenTurn, TurnScript};
 use crate::core::{Answer, Reply};
 use crate::storage::postgres::EXACT;
 use crate::wire::Message;
@@ -37,7 +37,7 @@ pub struct Orderer {
 /// A granted turn. Dropping it aborts the turn.
 #[derive(Debug)]
 pub(super) struct Turn {
-    fill: oneshot::Sender<Fill>,
+    script: oneshot::Sender<TurnScript>,
     answer: oneshot::Receiver<Answer>,
 }
 
@@ -134,24 +134,24 @@ impl Orderer {
         self.check_versions().await?;
         let request = Request { work: Work::Turn(client), ..Request::default() };
         let ((reply, answer), (grant, granted)) = (oneshot::channel(), oneshot::channel());
-        let (fill, filled) = oneshot::channel();
+        let (script, filled) = oneshot::channel();
         self.events
-            .send(Event::Turn { request, reply, grant, fill: filled })
+            .send(Event::Turn { request, reply, grant, script: filled })
             .await
             .map_err(|_| stopping())?;
         match granted.await {
-            Ok(grant) => Ok((grant, Turn { fill, answer })),
+            Ok(grant) => Ok((grant, Turn { script, answer })),
             Err(_) => Err(self.answer(answer).await),
         }
     }
 
     /// Replicates the writes of a turn, and returns their local result.
-    pub(super) async fn fill(&self, turn: Turn, mut fill: Fill) -> Answer {
-        if let Err(refusal) = self.admit(&mut fill.request).await {
+    pub(super) async fn fill(&self, turn: Turn, mut script: TurnScript) -> Answer {
+        if let Err(refusal) = self.admit(&mut script.request).await {
             return refusal;
         }
         // If the owner has stopped, the answer says so.
-        let _ = turn.fill.send(fill);
+        let _ = turn.script.send(script);
         self.answer(turn.answer).await
     }
 

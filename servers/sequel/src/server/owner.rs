@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 use super::log::Command;
 use super::sizes::RequestSizes;
 use super::{AuditResult, Event, Status};
-use crate::core::ballot::Question;
+use crate::core::ballot::BallotSubject;
 use crate::core::request::Request;
 use crate::core::turn::{Decision, Grant};
 use crate::core::{Answer, Core, Input, Output, Step, Ticket};
@@ -27,7 +27,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub(super) enum Run {
     Open,
     Steps(Vec<Step>),
-    Consult(Question),
+    Consult(BallotSubject),
 }
 
 pub(super) struct Owner {
@@ -87,14 +87,14 @@ impl Owner {
                 event = self.events.recv() => match event {
                     Some(Event::Input(input)) => input,
                     Some(Event::Order(request, reply)) => self.order(request, reply),
-                    Some(Event::Turn { request, reply, grant, fill }) => {
+                    Some(Event::Turn { request, reply, grant, script }) => {
                         let (input, ticket) = (self.order(request, reply), self.tickets);
                         self.grants.insert(ticket, grant);
-                        let ending = move |fill| match fill {
-                            Ok(fill) => Input::Fill(ticket, fill),
+                        let ending = move |script| match script {
+                            Ok(script) => Input::Fill(ticket, script),
                             Err(_) => Input::Withdraw(ticket),
                         };
-                        self.endings.push(fill.map(ending).boxed());
+                        self.endings.push(script.map(ending).boxed());
                         input
                     }
                     Some(Event::AuditResult(finding)) => {
@@ -154,7 +154,7 @@ impl Owner {
             }
             Output::Open => return self.send_to_database(Run::Open).await,
             Output::Run(steps) => return self.send_to_database(Run::Steps(steps)).await,
-            Output::Consult(question) => return self.send_to_database(Run::Consult(question)).await,
+            Output::Consult(subject) => return self.send_to_database(Run::Consult(subject)).await,
             Output::Interrupt => {
                 self.interrupts.notify_waiters();
                 return None;

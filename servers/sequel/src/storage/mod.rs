@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::core::verdict::Tables;
-use crate::core::{Outcome, Reply, Standing, Step};
+use crate::core::{Outcome, Progress, Reply, Step};
 use crate::wire::Message;
 
 /// What a database reports about itself before it joins a log.
@@ -72,7 +72,7 @@ pub trait Database: Send {
     fn leave(&mut self) -> impl Future<Output = Result<(), DatabaseError>> + Send;
 
     /// Reads the stored progress.
-    fn standing(&mut self) -> impl Future<Output = Result<Standing, DatabaseError>> + Send;
+    fn progress(&mut self) -> impl Future<Output = Result<Progress, DatabaseError>> + Send;
 
     /// Identifies the instance, if the database can share roles with others.
     fn instance(&mut self) -> impl Future<Output = Result<Option<Instance>, DatabaseError>> + Send {

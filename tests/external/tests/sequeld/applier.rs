@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use quorumkv_sequel::core::request::{Request, Work};
-use quorumkv_sequel::core::{Done, Failure, Moment, Outcome, Standing, Step};
+use quorumkv_sequel::core::{Done, Failure, Moment, Outcome, Progress, Step};
 use quorumkv_sequel::sql::Statement;
 use quorumkv_sequel::storage::postgres::{Address, Applier};
 use quorumkv_sequel::storage::{Database, DatabaseError};
@@ -19,8 +19,8 @@ fn execute(position: u64, sql: &str) -> Step {
 }
 
 fn finish(previous: u64, position: u64) -> [Step; 2] {
-    let standing = Standing { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
-    [Step::Finish { previous, standing, named: Vec::new() }, Step::Commit]
+    let progress = Progress { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
+    [Step::Finish { previous, progress, named: Vec::new() }, Step::Commit]
 }
 
 const BEGIN: Step = Step::Begin { durable: false, restore: true, savepoints: true };
@@ -44,7 +44,7 @@ async fn a_transaction_is_atomic_deterministic_and_checks_its_position() -> Resu
         let identity = applier.connect().await?;
         assert!(identity.empty && identity.log.is_none());
         applier.adopt("log 1").await?;
-        assert_eq!(applier.standing().await?.position, 0);
+        assert_eq!(applier.progress().await?.position, 0);
         appliers.push(applier);
     }
     let mut seen = Vec::new();
@@ -82,7 +82,7 @@ async fn a_transaction_is_atomic_deterministic_and_checks_its_position() -> Resu
         assert_eq!(last.failure, None);
         seen.push(first + &texts(&outcome) + &texts(&last));
         assert_eq!(applier.connect().await?.log.as_deref(), Some("log 1"));
-        assert_eq!(applier.standing().await?.senders, BTreeMap::from([(u64::MAX, 5)]));
+        assert_eq!(applier.progress().await?.senders, BTreeMap::from([(u64::MAX, 5)]));
     }
     assert_eq!(seen[0], seen[1]);
     assert!(seen[0].contains("2023-11-14 22:13:20.123456+00"), "{}", seen[0]);
@@ -102,7 +102,7 @@ async fn the_database_may_belong_to_an_ordinary_role() -> Result<()> {
     let mut applier = Applier::new(address, "sequeld test".to_owned());
     applier.connect().await?;
     applier.adopt("log 1").await?;
-    assert_eq!(applier.standing().await?.position, 0);
+    assert_eq!(applier.progress().await?.position, 0);
     let mut steps = vec![BEGIN, execute(0, "CREATE TABLE t (id serial PRIMARY KEY)")];
     steps.extend(finish(0, 1));
     assert_eq!(applier.run(steps).await.failure, None);

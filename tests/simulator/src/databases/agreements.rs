@@ -1,6 +1,6 @@
 //! Coordination outside the log: ballots on failed requests, and holds for removing a batch.
 
-use quorumkv_sequel::core::ballot::{Count, Question, Voter};
+use quorumkv_sequel::core::ballot::{BallotSubject, Tally, Voter};
 use quorumkv_sequel::core::{Hold, Input};
 
 use super::servers::Server;
@@ -14,29 +14,26 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 impl World {
     /// A server votes that a request has failed, and counts the votes.
-    pub(super) fn consult(&mut self, id: usize, connection: u64, question: Question, looks: u32) {
+    pub(super) fn consult(&mut self, id: usize, connection: u64, subject: BallotSubject, looks: u32) {
         let voter = |(other, server): (usize, &Server)| Voter {
             name: NAMES[other],
-            position: if other == id { question.position } else { server.reached },
-            is_sender: server
-                .process
-                .as_ref()
-                .is_some_and(|process| process.core.sender() == question.sender),
+            position: if other == id { subject.position } else { server.reached },
+            is_sender: server.process.as_ref().is_some_and(|process| process.core.sender() == subject.sender),
             runs: server.process.is_some(),
             serves: server.process.as_ref().is_some_and(|process| process.core.is_serving()),
         };
         let voters: Vec<Voter<'_>> = self.servers.iter().enumerate().map(voter).collect();
-        let ballot = self.ballots.entry((question.position, question.time)).or_default();
+        let ballot = self.ballots.entry((subject.position, subject.time)).or_default();
         ballot.failed.insert(NAMES[id].to_owned());
-        match ballot.count(question.position, &voters, looks >= OVERDUE_POLLS) {
-            Count::Agreed => {
+        match ballot.tally(subject.position, &voters, looks >= OVERDUE_POLLS) {
+            Tally::Agreed => {
                 ballot.agreed = true;
                 self.feed_core(id, Input::Consulted(Ok(())));
             }
-            Count::Awaited(_) if looks < GIVE_UP => {
-                self.schedule(5_000, Event::Consult { id, connection, question, looks: looks + 1 });
+            Tally::Awaited(_) if looks < GIVE_UP => {
+                self.schedule(5_000, Event::Consult { id, connection, subject, looks: looks + 1 });
             }
-            count => self.feed_core(id, Input::Consulted(Err(format!("{count:?}")))),
+            tally => self.feed_core(id, Input::Consulted(Err(format!("{tally:?}")))),
         }
     }
 

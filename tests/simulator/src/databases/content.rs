@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorumkv_sequel::core::{Moment, Named, Reply, Standing};
+use quorumkv_sequel::core::{Moment, Named, Progress, Reply};
 
 /// Counters that requests add to.
 pub(super) const COUNTERS: usize = 4;
@@ -29,7 +29,7 @@ pub(super) struct Changes {
 /// The metadata stored at the end of a transaction.
 #[derive(Clone, Debug)]
 pub(super) struct CommitMetadata {
-    pub(super) standing: Standing,
+    pub(super) progress: Progress,
     pub(super) sequence: i64,
     /// Results of requests that clients have named.
     pub(super) named: Vec<Named>,
@@ -38,7 +38,7 @@ pub(super) struct CommitMetadata {
 /// The content that is the same in all databases at the same position.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Content {
-    pub(super) standing: Standing,
+    pub(super) progress: Progress,
     pub(super) counters: [i64; COUNTERS],
     /// The value of the sequence at the last commit.
     pub(super) sequence: i64,
@@ -53,7 +53,7 @@ pub(super) struct Content {
 /// The part of the content that is compared at every position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Fingerprint {
-    standing: Standing,
+    progress: Progress,
     counters: [i64; COUNTERS],
     sequence: i64,
     digest: (u64, u64),
@@ -67,8 +67,8 @@ fn mixed(digest: u64, thing: impl Hash) -> u64 {
 
 impl Content {
     pub(super) fn new(first: u64) -> Self {
-        let standing = Standing { position: first, ..Standing::default() };
-        Self { standing, end: first, ..Self::default() }
+        let progress = Progress { position: first, ..Progress::default() };
+        Self { progress, end: first, ..Self::default() }
     }
 
     pub(super) fn apply(&mut self, changes: &Changes) {
@@ -80,10 +80,10 @@ impl Content {
         for &(counter, amount) in &changes.added {
             self.counters[counter] += amount;
         }
-        if let Some(CommitMetadata { standing, sequence, named }) = &changes.noted {
-            self.standing.position = standing.position;
-            self.standing.time = standing.time;
-            self.standing.senders.extend(&standing.senders);
+        if let Some(CommitMetadata { progress, sequence, named }) = &changes.noted {
+            self.progress.position = progress.position;
+            self.progress.time = progress.time;
+            self.progress.senders.extend(&progress.senders);
             self.sequence = *sequence;
             for Named { name, position, reply } in named {
                 self.digest.1 = mixed(self.digest.1, (name, position, reply.failed, &reply.frames));
@@ -94,7 +94,7 @@ impl Content {
     }
 
     pub(super) fn print(&self) -> Fingerprint {
-        let Self { standing, counters, sequence, digest, .. } = self;
-        Fingerprint { standing: standing.clone(), counters: *counters, sequence: *sequence, digest: *digest }
+        let Self { progress, counters, sequence, digest, .. } = self;
+        Fingerprint { progress: progress.clone(), counters: *counters, sequence: *sequence, digest: *digest }
     }
 }

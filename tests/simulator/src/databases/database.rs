@@ -83,7 +83,7 @@ impl Database {
 
     /// The position that is sure to survive a crash.
     pub(super) const fn durable(&self) -> u64 {
-        self.synced.standing.position
+        self.synced.progress.position
     }
 
     /// Whether the session of this transaction may write: it is not evicted, and the database is still before its turn.
@@ -91,7 +91,7 @@ impl Database {
         let is_locked =
             |transaction: &Transaction| transaction.has_evicted || transaction.changes.noted.is_some();
         let is_free = !self.transaction.iter().chain(&self.orphan).any(is_locked);
-        if is_first && is_free && self.is_up && self.content.standing.time == time {
+        if is_first && is_free && self.is_up && self.content.progress.time == time {
             self.session = Some(id);
         }
         self.session == Some(id)
@@ -265,15 +265,15 @@ impl Database {
                 transaction.changes.added.truncate(transaction.savepoint);
                 transaction.failed = false;
             }
-            Step::Finish { previous, standing, named } => {
+            Step::Finish { previous, progress, named } => {
                 let sequence = self.sequence;
-                transaction.changes.noted = Some(CommitMetadata { standing, sequence, named });
+                transaction.changes.noted = Some(CommitMetadata { progress, sequence, named });
                 // The orphan has locked the row, so this waits for it to end.
                 let commits = rng.bool();
                 if let Some(changes) = self.end_orphan(commits) {
                     committed(&self.content, &changes);
                 }
-                if previous != ANYWHERE && previous != self.content.standing.position {
+                if previous != ANYWHERE && previous != self.content.progress.position {
                     self.transaction = None;
                     return Err(Failure::Misplaced);
                 }

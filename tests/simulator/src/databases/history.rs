@@ -41,7 +41,7 @@ impl History {
                 "write {id} commits with another result than its client has seen"
             );
         }
-        let (position, print) = (content.standing.position, content.print());
+        let (position, print) = (content.progress.position, content.print());
         let first = self.prints.entry(position).or_insert_with(|| print.clone());
         assert_eq!(first, &print, "server {server} differs from another one at position {position}");
     }

@@ -296,9 +296,9 @@ impl World {
                 }
             }
             Output::Answer(ticket, answer) => self.answer(id, ticket, &answer),
-            Output::Consult(question) => {
+            Output::Consult(subject) => {
                 if let Some(connection) = process.connection {
-                    self.schedule(delay, Event::Consult { id, connection, question, looks: 0 });
+                    self.schedule(delay, Event::Consult { id, connection, subject, looks: 0 });
                 }
             }
             // Steps take no time here, so an interruption always comes too late.
@@ -376,7 +376,7 @@ impl World {
             // A connection that the server has given up is closed.
             server.database.disconnect(false);
             server.process.as_mut().expect("it runs").connection = Some(connection);
-            Input::Opened(server.database.content.standing.clone())
+            Input::Opened(server.database.content.progress.clone())
         } else {
             Input::Unopened("it is down".to_owned())
         };

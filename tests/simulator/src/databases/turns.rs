@@ -6,7 +6,7 @@
 use bytes::BytesMut;
 use quorumkv_sequel::core::outcomes::Record;
 use quorumkv_sequel::core::request::{Request, Work};
-use quorumkv_sequel::core::turn::{Decision, Digest, Fill, Grant, Holder, Script};
+use quorumkv_sequel::core::turn::{Decision, Digest, Grant, Holder, Script, TurnScript};
 use quorumkv_sequel::core::{Input, Ticket};
 use quorumkv_sequel::sql::Statement;
 use quorumkv_sequel::wire::{Frame, command_complete};
@@ -97,7 +97,7 @@ impl World {
         self.schedule(delay, Event::Tell(turn.server, scope, Box::new(input)));
     }
 
-    fn fill(&mut self, turn: &mut Turn) -> Fill {
+    fn fill(&mut self, turn: &mut Turn) -> TurnScript {
         let statement = |sql| Statement { sql, ..Statement::default() };
         let (mut statements, mut results) = (Vec::new(), Vec::new());
         if turn.commits {
@@ -122,7 +122,7 @@ impl World {
         }
         let request =
             Request { work: Work::Script(Script { statements, ..Script::default() }), ..Request::default() };
-        Fill { request, results, sequences: vec![1] }
+        TurnScript { request, results, sequences: vec![1] }
     }
 
     /// A server gets the decision of a turn, or a watch for it.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use fastrand::Rng;
-use quorumkv_sequel::core::ballot::{Ballot, Question};
+use quorumkv_sequel::core::ballot::{Ballot, BallotSubject};
 use quorumkv_sequel::core::numbering::Attempt;
 use quorumkv_sequel::core::outcomes::Record;
 use quorumkv_sequel::core::turn::Decision;
@@ -53,7 +53,7 @@ pub(super) enum Event {
     Open(usize, u64),
     Run(usize, u64, Vec<Step>),
     Tell(usize, Scope, Box<Input>),
-    Consult { id: usize, connection: u64, question: Question, looks: u32 },
+    Consult { id: usize, connection: u64, subject: BallotSubject, looks: u32 },
     EndHold,
     DatabaseUp(usize),
     EndOrphan(usize),
@@ -190,9 +190,9 @@ impl World {
                     self.feed_core(id, *input);
                 }
             }
-            Event::Consult { id, connection, question, looks } => {
+            Event::Consult { id, connection, subject, looks } => {
                 if self.servers[id].has(Scope::Connection(connection)) {
-                    self.consult(id, connection, question, looks);
+                    self.consult(id, connection, subject, looks);
                 }
             }
             Event::EndHold => self.end_hold(),

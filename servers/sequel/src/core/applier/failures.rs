@@ -38,14 +38,14 @@ impl Applier {
                 let reason = format!("{message} ({code})");
                 let is_result = transaction.was_executing(steps)
                     && mutant!(ServerErrorIsResult => true, else is_result(&code));
-                match transaction.question(needs_majority(&code)).filter(|_| is_result) {
-                    Some(question) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
-                        if transaction.has_batch_before(question.position) {
+                match transaction.ballot_subject(needs_majority(&code)).filter(|_| is_result) {
+                    Some(subject) if mutant!(NobodyIsConsulted => false, else needs_ballot(&code)) => {
+                        if transaction.has_batch_before(subject.position) {
                             // The other servers may need the records of those batches before they can vote.
                             self.isolate_until = self.isolate_until.max(transaction.end.position);
                             return self.undo(now, *transaction, outputs);
                         }
-                        outputs.push(Output::Consult(question));
+                        outputs.push(Output::Consult(subject));
                         self.state = State::Consulting { transaction, reason, code, reply };
                     }
                     Some(_) => self.fail_as_result(now, transaction, &code, reply, outputs),

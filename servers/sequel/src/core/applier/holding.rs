@@ -14,7 +14,7 @@ use crate::core::outcomes::{REPEATED, describe_statement};
 use crate::core::request::{Batch, Request};
 use crate::core::sequencer::Sequencer;
 use crate::core::transaction::Transaction;
-use crate::core::turn::{Decision, Digest, Fill, Grant};
+use crate::core::turn::{Decision, Digest, Grant, TurnScript};
 use crate::core::{Answer, Failure, Output, Reply, Ticket};
 use crate::wire::Message;
 
@@ -77,21 +77,21 @@ fn aborted(reason: &str) -> Answer {
 impl Applier {
     /// Grants the next turn, if the database has the committed state and no transaction.
     pub(super) fn grant(&mut self, now: i64, ticket: Ticket, batch: &Batch, outputs: &mut Vec<Output>) {
-        let position = self.standing.position;
+        let position = self.progress.position;
         let is_dirty = mutant!(GrantsBeforeRestore => false, else self.restore);
         if matches!(self.state, State::Idle) && !is_dirty && !self.holds(position) {
             self.turns.held = Some(Held { position, ticket, phase: Phase::Granted(now) });
             self.restore = true;
-            outputs.push(Output::Grant(ticket, Grant { fence: self.standing.time, seed: batch.seed }));
+            outputs.push(Output::Grant(ticket, Grant { fence: self.progress.time, seed: batch.seed }));
         }
     }
 
     /// Handles the end of a session's transaction.
-    pub(in crate::core) fn fill(&mut self, now: i64, ticket: Ticket, fill: Fill) {
+    pub(in crate::core) fn fill(&mut self, now: i64, ticket: Ticket, script: TurnScript) {
         if let Some(held) = self.turns.held.as_mut().filter(|held| held.ticket == ticket)
             && let Phase::Granted(since) = held.phase
         {
-            let Fill { request, results, sequences } = fill;
+            let TurnScript { request, results, sequences } = script;
             let deadline = now + 2 * (now - since) + REHEARSAL_MARGIN;
             held.phase =
                 Phase::Filled { request: Arc::new(request), results, sequences: Some(sequences), deadline };
@@ -172,7 +172,7 @@ impl Applier {
 
     /// Proposes to commit a rehearsed transaction if it has reproduced the results, and tells what has become of it.
     pub(super) fn judge(&mut self, transaction: &Transaction) -> Rehearsal {
-        let position = self.standing.position;
+        let position = self.progress.position;
         match self.turns.decisions.get(&position) {
             Some(Decision::Commit(_)) => return Rehearsal::Commits,
             Some(Decision::Abort) if mutant!(AbortIgnored => true, else false) => {

@@ -21,7 +21,7 @@ use super::outcomes::Records;
 use super::reader::Entry;
 use super::sequencer::Sequencer;
 use super::transaction::Transaction;
-use super::{Answer, Failure, Hold, Moment, Outcome, Output, Reply, Standing};
+use super::{Answer, Failure, Hold, Moment, Outcome, Output, Progress, Reply};
 use crate::core::request::{Batch, MAX_REQUESTS};
 use holding::Held;
 use turns::Turns;
@@ -48,7 +48,7 @@ pub(super) struct Applier {
     /// The position that the database has committed, as far as this server knows.
     stored: u64,
     /// This server's progress. It may be ahead of `stored` by entries that needed no database work.
-    standing: Standing,
+    progress: Progress,
     /// The last batch of each sender that is not stored yet, because it needed no database work.
     unstored: BTreeMap<u64, u64>,
     queue: VecDeque<Entry>,
@@ -111,7 +111,7 @@ impl Default for State {
 
 impl Applier {
     pub(super) const fn position(&self) -> u64 {
-        self.standing.position
+        self.progress.position
     }
 
     pub(super) const fn durable(&self) -> u64 {
@@ -137,7 +137,7 @@ impl Applier {
 
     pub(super) fn trouble(&self, now: i64) -> Option<String> {
         let reason = self.overdue(now).or(self.trouble.as_deref())?;
-        Some(format!("stuck at position {}: {reason}", self.standing.position))
+        Some(format!("stuck at position {}: {reason}", self.progress.position))
     }
 
     pub(super) fn push(&mut self, entry: Entry, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
@@ -148,14 +148,14 @@ impl Applier {
     pub(super) fn opened(
         &mut self,
         now: i64,
-        standing: Standing,
+        progress: Progress,
         sequencer: &mut Sequencer,
         outputs: &mut Vec<Output>,
     ) {
         // A delayed commit may still land. The next transaction then fails its position check, and the
         // database is reopened.
-        if let Some(in_doubt) = self.in_doubt.take_if(|in_doubt| in_doubt.end.position <= standing.position)
-            && in_doubt.end.position == standing.position
+        if let Some(in_doubt) = self.in_doubt.take_if(|in_doubt| in_doubt.end.position <= progress.position)
+            && in_doubt.end.position == progress.position
         {
             let in_doubt = mutant!(LostResultsAnswered => {
                 let mut emptied = in_doubt;
@@ -165,9 +165,9 @@ impl Applier {
             Self::answer(in_doubt, sequencer, outputs);
         }
         // The response to the commit that passed it may have been lost.
-        self.diverged = self.diverged.filter(|position| standing.position <= *position);
-        self.stored = standing.position;
-        self.standing = standing;
+        self.diverged = self.diverged.filter(|position| progress.position <= *position);
+        self.stored = progress.position;
+        self.progress = progress;
         self.unstored.clear();
         self.queue.clear();
         self.records.invalidate();
@@ -225,19 +225,19 @@ impl Applier {
                 sequencer.removed(entry.position, outputs);
             }
             if let Some(batch) = &entry.batch {
-                let is_next = Self::is_next(self.standing.senders.get(&batch.sender), batch);
+                let is_next = Self::is_next(self.progress.senders.get(&batch.sender), batch);
                 if is_next && !batch.requests.iter().all(|request| request.is_barrier()) {
                     break;
                 }
                 if is_next {
-                    self.standing.senders.insert(batch.sender, batch.number);
+                    self.progress.senders.insert(batch.sender, batch.number);
                     self.unstored.insert(batch.sender, batch.number);
                     for ticket in sequencer.executed(batch).into_iter().flatten() {
                         outputs.push(Output::Answer(ticket, Answer::Reply(Reply::default())));
                     }
                 }
             }
-            self.standing.position = entry.position + 1;
+            self.progress.position = entry.position + 1;
             self.queue.pop_front();
             any = true;
         }
@@ -247,11 +247,11 @@ impl Applier {
     /// Begins a transaction if there is work.
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
-        let is_behind = durable && self.durable < self.standing.position;
+        let is_behind = durable && self.durable < self.progress.position;
         let has_requests = !self.queue.is_empty() && !self.is_blocked_by_turn();
         if !matches!(self.state, State::Idle)
             || !(has_requests || is_behind || self.must_restore())
-            || self.holds(self.standing.position)
+            || self.holds(self.progress.position)
             || self.turns.held.as_ref().is_some_and(Held::is_granted)
             // Without ZooKeeper, a write could not commit.
             || (has_requests && !sequencer.is_connected())
@@ -265,9 +265,9 @@ impl Applier {
 
     /// Dequeues the entries for one transaction.
     fn next_transaction(&mut self, durable: bool, sequencer: &Sequencer) -> Transaction {
-        let Standing { position, time, .. } = self.standing;
+        let Progress { position, time, .. } = self.progress;
         let mut transaction = Transaction::new(
-            Standing { position, time, senders: self.unstored.clone() },
+            Progress { position, time, senders: self.unstored.clone() },
             durable,
             self.savepoint_transactions > 0,
         );
@@ -277,7 +277,7 @@ impl Applier {
         while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)).cloned() {
             let batch = entry.batch.as_ref().filter(|batch| {
                 let last = transaction.end.senders.get(&batch.sender);
-                Self::is_next(last.or_else(|| self.standing.senders.get(&batch.sender)), batch)
+                Self::is_next(last.or_else(|| self.progress.senders.get(&batch.sender)), batch)
             });
             let mut alone = false;
             if let Some(batch) = batch {
@@ -370,10 +370,10 @@ impl Applier {
         sequencer: &mut Sequencer,
         outputs: &mut Vec<Output>,
     ) {
-        let Standing { position, time, senders } = &transaction.end;
+        let Progress { position, time, senders } = &transaction.end;
         self.stored = *position;
-        (self.standing.position, self.standing.time) = (*position, *time);
-        self.standing.senders.extend(senders);
+        (self.progress.position, self.progress.time) = (*position, *time);
+        self.progress.senders.extend(senders);
         self.unstored.clear();
         self.restore = false;
         self.savepoint_transactions = self.savepoint_transactions.saturating_sub(1);

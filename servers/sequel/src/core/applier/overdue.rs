@@ -47,9 +47,9 @@ impl Applier {
     /// Updates the hold. Returns the position of a released hold, if its batch has to be reread.
     pub(in crate::core) fn hold(&mut self, hold: Option<Hold>) -> Option<u64> {
         let ended = std::mem::replace(&mut self.hold, hold).filter(|before| Some(*before) != hold)?;
-        let is_lacking = ended.position >= self.standing.position;
+        let is_lacking = ended.position >= self.progress.position;
         self.is_stale |= mutant!(HeldBatchNotReadAgain => false, else is_lacking);
-        if ended.position == self.standing.position {
+        if ended.position == self.progress.position {
             // The batch was removed, or will fail again.
             (self.failures, self.trouble, self.diverged) = (0, None, None);
         }
@@ -59,7 +59,7 @@ impl Applier {
     /// Whether a transaction contains the held batch.
     pub(super) fn is_held(&self, transaction: &Transaction) -> bool {
         self.hold
-            .is_some_and(|hold| (self.standing.position..transaction.end.position).contains(&hold.position))
+            .is_some_and(|hold| (self.progress.position..transaction.end.position).contains(&hold.position))
     }
 
     pub(super) fn holds(&self, position: u64) -> bool {
@@ -68,7 +68,7 @@ impl Applier {
 
     /// The batch has to be queued, so that no read of it is in flight when it is replaced.
     pub(in crate::core) fn held(&self) -> Option<Hold> {
-        self.hold.filter(|_| self.holds(self.standing.position) && self.is_idle() && !self.queue.is_empty())
+        self.hold.filter(|_| self.holds(self.progress.position) && self.is_idle() && !self.queue.is_empty())
     }
 
     /// Whether the database is open, and has no transaction.

@@ -102,8 +102,8 @@ impl Applier {
         let Entry { position, batch } = self.queue.front()?;
         batch.as_ref().filter(|batch| {
             batch.turn().is_some()
-                && *position == self.standing.position
-                && Self::is_next(self.standing.senders.get(&batch.sender), batch)
+                && *position == self.progress.position
+                && Self::is_next(self.progress.senders.get(&batch.sender), batch)
                 && !self.turns.decisions.contains_key(position)
         })
     }
@@ -149,7 +149,7 @@ impl Applier {
         sequencer: &mut Sequencer,
         outputs: &mut Vec<Output>,
     ) {
-        let position = self.standing.position;
+        let position = self.progress.position;
         self.turns.advance(position);
         self.supervise(now, sequencer, outputs);
         if let Some(batch) = self.undecided_turn().filter(|_| self.is_open()).cloned() {

@@ -23,7 +23,7 @@ impl Applier {
         if let Some(batch) = &entry.batch
             && sequencer.is_connected()
             && !sequencer.is_local(batch)
-            && Self::is_next(self.standing.senders.get(&batch.sender), batch)
+            && Self::is_next(self.progress.senders.get(&batch.sender), batch)
             && batch.has_writes()
         {
             self.records.fetch(entry.position, outputs);

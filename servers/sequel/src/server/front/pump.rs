@@ -213,16 +213,16 @@ impl Pump<'_> {
                 let client = [self.description, self.session.turn_purpose().suffix()].concat();
                 self.turn = Slot::take(&self.front.orderer, client, self.session.locks.expected);
             }
-            Command::Fill(fill) => {
+            Command::Fill(script) => {
                 if let Some(agent) = self.agent {
                     agent.before_commit(self.session).await?;
-                    if let Err(error) = agent.check_bypassed(self.session, &fill).await {
+                    if let Err(error) = agent.check_bypassed(self.session, &script).await {
                         self.turn = Slot::Empty;
                         self.session.refuse_fill(&error);
                         return Ok(());
                     }
                 }
-                self.session.on_filled(self.turn.fill(&self.front.orderer, fill).await);
+                self.session.on_filled(self.turn.fill(&self.front.orderer, script).await);
             }
             Command::Withdraw => self.turn = Slot::Empty,
         }

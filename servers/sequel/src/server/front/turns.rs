@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::open::aborted;
 use super::waits::Wait;
 use crate::core::Answer;
-use crate::core::turn::{Fill, Grant};
+use crate::core::turn::{Grant, TurnScript};
 use crate::server::Orderer;
 use crate::server::orderer::Turn;
 use crate::sql::Locking;
@@ -40,7 +40,7 @@ impl Default for TurnLimits {
 #[derive(Debug)]
 pub(super) enum Command {
     Take,
-    Fill(Fill),
+    Fill(TurnScript),
     /// Give it up, if there is one.
     Withdraw,
 }
@@ -102,9 +102,9 @@ impl<'a> Slot<'a> {
     }
 
     /// Ends the turn with these writes.
-    pub(super) async fn fill(&mut self, orderer: &Orderer, fill: Fill) -> Answer {
+    pub(super) async fn fill(&mut self, orderer: &Orderer, script: TurnScript) -> Answer {
         match std::mem::take(self) {
-            Self::Held(turn, ..) => orderer.fill(turn, fill).await,
+            Self::Held(turn, ..) => orderer.fill(turn, script).await,
             Self::Empty | Self::Waiting(..) => Answer::NotOrdered("it has no turn".to_owned()),
         }
     }

@@ -16,7 +16,7 @@ use super::prepared::Prepared;
 use super::schema::{EDITION, SCHEMA, edition, functions};
 use super::session::{open, prepare_own};
 use super::values::{explain, hex};
-use crate::core::{DEDUPLICATION_WINDOW, Failure, Named, Outcome, Reply, Standing, Step};
+use crate::core::{DEDUPLICATION_WINDOW, Failure, Named, Outcome, Progress, Reply, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Instance, Interrupter, remember};
 
 const HAS_DEFERRED: &str = "SELECT sequel.has_deferred()";
@@ -140,7 +140,7 @@ impl Applier {
                 pipeline.execute("release", &[], Capture::Nothing);
                 self.replan(pipeline);
             }
-            Step::Finish { previous, standing, named } => {
+            Step::Finish { previous, progress, named } => {
                 // The last request may have changed the role.
                 pipeline.execute("owner", &[], Capture::Nothing);
                 let may_redefine = if self.history.may_redefine() { "t" } else { "f" };
@@ -156,10 +156,10 @@ impl Applier {
                 }
                 let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
                 let senders =
-                    array(standing.senders.keys().map(|sender| sender.cast_signed().to_string()).collect());
-                let numbers = array(standing.senders.values().map(ToString::to_string).collect());
-                let (previous, next) = (previous.to_string(), standing.position.to_string());
-                let time = standing.time.to_string();
+                    array(progress.senders.keys().map(|sender| sender.cast_signed().to_string()).collect());
+                let numbers = array(progress.senders.values().map(ToString::to_string).collect());
+                let (previous, next) = (previous.to_string(), progress.position.to_string());
+                let time = progress.time.to_string();
                 let values = [&previous, &next, &time, &senders, &numbers].map(|value| Some(value.as_str()));
                 pipeline.execute("finish", &values, Capture::Nothing);
             }
@@ -242,7 +242,7 @@ impl Database for Applier {
         Ok(())
     }
 
-    async fn standing(&mut self) -> Result<Standing, DatabaseError> {
+    async fn progress(&mut self) -> Result<Progress, DatabaseError> {
         let link = self.link()?;
         // DDL fires this database's event triggers, so the functions are replaced only if they have changed.
         let is_current = link.query_values(&[EDITION]).await?.concat() == [Some(edition())];
@@ -263,7 +263,7 @@ impl Database for Applier {
         };
         self.deferred = answers[4] == [Some("t".to_owned())];
         let senders = numbers(2).into_iter().zip(numbers(3));
-        Ok(Standing {
+        Ok(Progress {
             position: numbers(0).first().copied().unwrap_or(0).cast_unsigned(),
             time: numbers(1).first().copied().unwrap_or(0),
             senders: senders

@@ -15,7 +15,7 @@ use super::functions::{self, RequestContext};
 use super::guard::{Guard, Purpose};
 use super::lock::Lock;
 use super::writer::Writer;
-use crate::core::{Failure, Outcome, Standing, Step};
+use crate::core::{Failure, Outcome, Progress, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Interrupter};
 
 /// sequeld's own tables. Every copy of the database includes them, and so can seed another server.
@@ -62,7 +62,7 @@ type Opened = oneshot::Sender<Result<(Identity, InterruptHandle), DatabaseError>
 enum Command {
     Adopt(String, oneshot::Sender<rusqlite::Result<()>>),
     Leave(oneshot::Sender<rusqlite::Result<()>>),
-    Standing(oneshot::Sender<rusqlite::Result<Standing>>),
+    Progress(oneshot::Sender<rusqlite::Result<Progress>>),
     Run(Vec<Step>, oneshot::Sender<Outcome>),
 }
 
@@ -116,8 +116,8 @@ impl Database for Applier {
         explained(&self.path, self.call(Command::Leave).await)
     }
 
-    async fn standing(&mut self) -> Result<Standing, DatabaseError> {
-        explained(&self.path, self.call(Command::Standing).await)
+    async fn progress(&mut self) -> Result<Progress, DatabaseError> {
+        explained(&self.path, self.call(Command::Progress).await)
     }
 
     async fn snapshot(&mut self) -> Result<ChecksumFuture, DatabaseError> {
@@ -185,7 +185,7 @@ fn work(
         match command {
             Command::Adopt(log, answer) => drop(answer.send(adopt(&connection, &log))),
             Command::Leave(answer) => drop(answer.send(connection.execute_batch("DELETE FROM _sequel_log"))),
-            Command::Standing(answer) => drop(answer.send(standing(&connection))),
+            Command::Progress(answer) => drop(answer.send(progress(&connection))),
             Command::Run(steps, answer) => {
                 // SQLite would keep writing to an unlinked file.
                 let is_lost = matches!(steps.first(), Some(Step::Begin { durable: true, .. }))
@@ -255,7 +255,7 @@ fn adopt(connection: &Connection, log: &str) -> rusqlite::Result<()> {
     transaction.commit()
 }
 
-fn standing(connection: &Connection) -> rusqlite::Result<Standing> {
+fn progress(connection: &Connection) -> rusqlite::Result<Progress> {
     if !connection.column_exists(None, "_sequel_named", "position")? {
         connection.execute_batch(POSITIONS)?;
     }
@@ -266,5 +266,5 @@ fn standing(connection: &Connection) -> rusqlite::Result<Standing> {
     let senders = senders.query_map([], |row| {
         Ok((row.get::<_, i64>(0)?.cast_unsigned(), row.get::<_, i64>(1)?.cast_unsigned()))
     })?;
-    Ok(Standing { position, time, senders: senders.collect::<rusqlite::Result<_>>()? })
+    Ok(Progress { position, time, senders: senders.collect::<rusqlite::Result<_>>()? })
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Applier;
 use super::client::describe_frame;
 use crate::core::request::{Request, Work};
-use crate::core::{Done, Failure, Moment, Outcome, Reply, Standing, Step};
+use crate::core::{Done, Failure, Moment, Outcome, Progress, Reply, Step};
 use crate::sql::Statement;
 use crate::storage::{Database as _, DatabaseError};
 use crate::wire::Frame;
@@ -26,8 +26,8 @@ fn execute(position: u64, sql: &str) -> Step {
 const BEGIN: Step = Step::Begin { durable: false, restore: false, savepoints: true };
 
 fn finish(previous: u64, position: u64) -> [Step; 2] {
-    let standing = Standing { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
-    [Step::Finish { previous, standing, named: Vec::new() }, Step::Commit]
+    let progress = Progress { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
+    [Step::Finish { previous, progress, named: Vec::new() }, Step::Commit]
 }
 
 async fn open(path: &Path) -> Applier {
@@ -91,8 +91,8 @@ async fn a_request_is_atomic_and_checks_its_position() {
     assert_eq!(applier.run(steps).await.failure, Some(Failure::Misplaced));
     let identity = applier.connect().await.expect("a database");
     assert_eq!((identity.log.as_deref(), identity.empty), (Some("log"), false));
-    let standing = applier.standing().await.expect("a place");
-    assert_eq!((standing.position, standing.time, standing.senders), (4, 5, BTreeMap::from([(u64::MAX, 4)])));
+    let progress = applier.progress().await.expect("a place");
+    assert_eq!((progress.position, progress.time, progress.senders), (4, 5, BTreeMap::from([(u64::MAX, 4)])));
     assert_eq!(alone(&mut applier, 4, "SELECT count(*) FROM t").await[1], "D 2");
     let second = Applier::new(path).connect().await;
     let Err(DatabaseError::Refused(reason)) = second else { panic!("{second:?}") };
@@ -211,7 +211,7 @@ async fn non_deterministic_features_are_rejected() {
     ]) {
         assert_eq!(alone(&mut applier, position, sql).await, [format!("E {code}")], "{sql}");
     }
-    let position = applier.standing().await.expect("a place").position;
+    let position = applier.progress().await.expect("a place").position;
     for (position, sql) in (position..).zip([
         "ALTER TABLE t ADD COLUMN b INT NOT NULL DEFAULT 1 CHECK (b > 0)",
         "ALTER TABLE t RENAME COLUMN b TO c",
@@ -224,7 +224,7 @@ async fn non_deterministic_features_are_rejected() {
         let answers = alone(&mut applier, position, sql).await;
         assert!(!answers.iter().any(|answer| answer.starts_with('E')), "{sql}: {answers:?}");
     }
-    let position = applier.standing().await.expect("a place").position;
+    let position = applier.progress().await.expect("a place").position;
     assert_eq!(alone(&mut applier, position, "PRAGMA user_version").await[1], "D 5");
 }
 
@@ -260,11 +260,11 @@ async fn results_of_named_requests_are_kept() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut applier = open(&directory.path().join("a.db")).await;
     let reply = Reply { failed: false, frames: vec![bytes::Bytes::from_static(b"done")] };
-    let standing = Standing { position: 1, ..Standing::default() };
-    applier.standing().await.expect("a position");
+    let progress = Progress { position: 1, ..Progress::default() };
+    applier.progress().await.expect("a position");
     let recall = |since| Step::Recall { name: "order 7".to_owned(), since };
     let named = vec![crate::core::Named { name: "order 7".to_owned(), position: 0, reply: reply.clone() }];
-    let steps = vec![BEGIN, recall(0), Step::Finish { previous: 0, standing, named }, Step::Commit];
+    let steps = vec![BEGIN, recall(0), Step::Finish { previous: 0, progress, named }, Step::Commit];
     assert_eq!(applier.run(steps).await.results, [Done::Recalled(None)]);
     applier.connect().await.expect("a database");
     let outcome = applier.run(vec![BEGIN, recall(0), recall(1), Step::Rollback]).await;
@@ -386,7 +386,7 @@ async fn two_databases_are_equal_whatever_happens_to_one() {
     let mut restless = open(&path).await;
     alone(&mut restless, 0, RANDOM_TABLES).await;
     loop {
-        let position = restless.standing().await.expect("a place").position;
+        let position = restless.progress().await.expect("a place").position;
         if position == REQUESTS {
             break;
         }

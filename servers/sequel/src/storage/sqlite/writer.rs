@@ -19,7 +19,7 @@ use super::tags::Tag;
 use crate::core::request::{Request, Work};
 use crate::core::turn::Context;
 use crate::core::{
-    ANYWHERE, DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Reply, Standing, Step,
+    ANYWHERE, DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Progress, Reply, Step,
 };
 use crate::sql;
 use crate::storage::{recall, remember};
@@ -131,7 +131,7 @@ impl<'c> Writer<'c> {
                 return self.execute(request, moment, wanted).map(|reply| Some(Done::Executed(reply)));
             }
             Step::Undo => self.undo(),
-            Step::Finish { previous, standing, named } => match self.finish(previous, &standing, &named) {
+            Step::Finish { previous, progress, named } => match self.finish(previous, &progress, &named) {
                 Ok(false) => return Err(Failure::Misplaced),
                 done => done.map(drop),
             },
@@ -404,20 +404,20 @@ impl<'c> Writer<'c> {
     }
 
     /// Stores the progress. Returns false if the database is not at the expected position.
-    fn finish(&mut self, previous: u64, standing: &Standing, named: &[Named]) -> rusqlite::Result<bool> {
+    fn finish(&mut self, previous: u64, progress: &Progress, named: &[Named]) -> rusqlite::Result<bool> {
         let last_write = self.done.iter().rfind(|(request, _)| !request.statements().is_empty());
         let version = last_write.map(|(_, moment)| moment.time);
         let moved = self.own(
             "UPDATE _sequel_log SET position = ?1, time = ?2, rowid = coalesce(?5, rowid) WHERE position = ?3 OR ?4",
             params![
-                standing.position.cast_signed(),
-                standing.time,
+                progress.position.cast_signed(),
+                progress.time,
                 previous.cast_signed(),
                 previous == ANYWHERE,
                 version
             ],
         )?;
-        for (sender, number) in &standing.senders {
+        for (sender, number) in &progress.senders {
             self.own(
                 "INSERT OR REPLACE INTO _sequel_senders VALUES (?, ?)",
                 [sender.cast_signed(), number.cast_signed()],

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Question, Subject, errors};
 use crate::core::locks::{Denial, Lock};
-use crate::core::turn::Fill;
+use crate::core::turn::TurnScript;
 use crate::server::Orderer;
 use crate::server::front::connection::Front;
 use crate::server::front::session::Session;
@@ -118,9 +118,9 @@ impl<'a> Agent<'a> {
     pub(in crate::server::front) async fn check_bypassed(
         &self,
         session: &Session,
-        fill: &Fill,
+        script: &TurnScript,
     ) -> Result<(), Message> {
-        let has_writes = fill.results.iter().any(Option::is_some);
+        let has_writes = script.results.iter().any(Option::is_some);
         if !has_writes || !session.locks.may_have_bypassed {
             return Ok(());
         }

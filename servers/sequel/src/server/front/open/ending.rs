@@ -8,7 +8,7 @@ use super::writes::set_sequences;
 use super::{Stage, Steps};
 use crate::core::Answer;
 use crate::core::request::{Request, Work};
-use crate::core::turn::Fill;
+use crate::core::turn::TurnScript;
 use crate::server::front::answers::{is_notices, refusal};
 use crate::server::front::session::Session;
 use crate::server::front::settings::exact;
@@ -103,7 +103,7 @@ impl Session {
         self.is_named = false;
         let touched = exchange.texts(Value::Touched).collect::<String>();
         let sequences = touched.split(['{', ',', '}']).filter_map(|oid| oid.parse().ok()).collect();
-        self.turn_command = Some(Command::Fill(Fill { request, results, sequences }));
+        self.turn_command = Some(Command::Fill(TurnScript { request, results, sequences }));
         steps.stage = Some(Stage::Replication { commits });
     }
 
