@@ -73,7 +73,7 @@ async fn find(
     address: &str,
 ) -> Option<JoiningServer> {
     // A candidate is about to give way by itself.
-    let found = peers::probe(dialer, address).await.ok().filter(|it| !it.standing.is_candidate)?.introduction;
+    let found = peers::probe(dialer, address).await.ok().filter(|it| !it.status.is_candidate)?.introduction;
     let is_foreign = found.has_begun && found.ensemble.is_some_and(|(id, _)| id != ensemble);
     if is_foreign || found.node == me {
         return Some(JoiningServer { server, node: None, list: found.servers });

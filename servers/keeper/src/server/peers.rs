@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::forwarding;
 use super::owner::Event;
-use crate::core::ensemble::{Answer, Situation, Standing, Survey};
+use crate::core::ensemble::{Answer, ServerStatus, Situation, Survey};
 use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
 
@@ -115,9 +115,9 @@ impl PeerHandler for PeerPort {
             }
             Role::Client { .. } => {
                 let (_reader, mut writer) = handshake.accept().await?;
-                let Answer { introduction, standing } = self.local.answer();
+                let Answer { introduction, status } = self.local.answer();
                 frames::send(&mut writer, &introduction).await?;
-                Ok(frames::send(&mut writer, &standing).await?)
+                Ok(frames::send(&mut writer, &status).await?)
             }
         }
     }
@@ -129,13 +129,13 @@ pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Answer, Conn
     let (mut reader, _writer, _) = dialer.connect(address, &hello, 1 << 20).await?;
     let receive = async {
         let introduction = frames::receive(&mut reader).await?;
-        let standing = match frames::receive(&mut reader).await {
-            Ok(standing) => standing,
+        let status = match frames::receive(&mut reader).await {
+            Ok(status) => status,
             // Older releases close the connection here, without ending TLS first.
-            Err(ConnectionError::Closed | ConnectionError::Io(_)) => Standing::default(),
+            Err(ConnectionError::Closed | ConnectionError::Io(_)) => ServerStatus::default(),
             Err(error) => return Err(error),
         };
-        Ok(Answer { introduction, standing })
+        Ok(Answer { introduction, status })
     };
     timeout(HELLO_TIMEOUT, receive).await.unwrap_or(Err(ConnectionError::Silent))
 }

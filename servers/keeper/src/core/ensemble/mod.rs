@@ -17,7 +17,7 @@ pub use quorumkv_replica::TargetMembers;
 pub use roster::Roster;
 pub use servers::{Address, ServerListError, Servers, is_wildcard};
 pub use situation::Situation;
-pub use survey::{Answer, Standing, Survey};
+pub use survey::{Answer, ServerStatus, Survey};
 pub use verdict::{Obstacle, Verdict};
 
 // Released names.

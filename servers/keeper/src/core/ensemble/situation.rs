@@ -7,7 +7,9 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId};
 
 use super::survey::Phase;
-use super::{Answer, Config, Holdings, Identity, Lineage, Provenance, Roster, Standing, Survey, introduce};
+use super::{
+    Answer, Config, Holdings, Identity, Lineage, Provenance, Roster, ServerStatus, Survey, introduce,
+};
 use crate::core::server_list::has_stored_list;
 use crate::core::state::State;
 
@@ -78,7 +80,7 @@ impl Situation {
     pub fn answer(&self, applied: &Configuration) -> Answer {
         let (slot, servers) =
             self.list.as_ref().map(|it| (it.server, it.servers.addresses())).unwrap_or_default();
-        let standing = Standing {
+        let status = ServerStatus {
             phase: self.phase,
             lineage: self.provenance.lineage.clone(),
             is_empty: self.is_empty(),
@@ -88,7 +90,7 @@ impl Situation {
             is_retired: self.provenance.is_removed || self.provenance.is_rescued,
             rival: self.provenance.rival.as_ref().map(|(ensemble, _)| *ensemble),
         };
-        Answer { introduction: introduce(slot, &servers, &self.identity, applied), standing }
+        Answer { introduction: introduce(slot, &servers, &self.identity, applied), status }
     }
 
     /// The addresses to probe: those of the other listed servers, of members that the list omits, and of those

@@ -34,7 +34,7 @@ impl Situation {
         mutant!(RescueBesideQuorum => return None);
         let has_quorum =
             self.members.is_quorum(|voter| self.fellows(survey).any(|(_, it)| it.introduction.node == voter));
-        let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.standing.has_leader);
+        let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.status.has_leader);
         serving.next().or_else(|| survey.holders().find(|(_, it)| self.is_ancestor_of(it))).map(|(at, _)| at)
     }
 
@@ -78,10 +78,10 @@ impl Situation {
         let is_observer = list.servers.observers().contains(&list.server);
         // A restore replaces the ensembles from before it.
         let begun = survey.holders().filter(|(_, it)| {
-            !it.standing.is_candidate && (is_observer || it.standing.lineage.begun_ms >= own.begun_ms)
+            !it.status.is_candidate && (is_observer || it.status.lineage.begun_ms >= own.begun_ms)
         });
-        match begun.max_by_key(|(_, it)| it.standing.lineage.seed) {
-            Some((at, it)) if it.standing.lineage.seed >= own.seed => return self.rejoin_through(at),
+        match begun.max_by_key(|(_, it)| it.status.lineage.seed) {
+            Some((at, it)) if it.status.lineage.seed >= own.seed => return self.rejoin_through(at),
             Some((at, _)) => return Verdict::Refuse(Obstacle::Unrelated(at.clone())),
             None => {}
         }
@@ -89,14 +89,14 @@ impl Situation {
             list.servers.0.iter().filter(|(slot, it)| **slot != list.server && !it.is_observer)
         {
             let pending = Verdict::Wait(Obstacle::Pending(voter.peer_address()));
-            let Some(Answer { standing, .. }) = survey.answers.get(&voter.peer_address()) else {
+            let Some(Answer { status, .. }) = survey.answers.get(&voter.peer_address()) else {
                 return pending;
             };
-            let is_better = (standing.lineage.seed, Reverse(slot)) > (own.seed, Reverse(list.server));
-            if is_observer || (standing.is_candidate && is_better) {
+            let is_better = (status.lineage.seed, Reverse(slot)) > (own.seed, Reverse(list.server));
+            if is_observer || (status.is_candidate && is_better) {
                 return pending;
             }
-            chosen.lineage.begun_ms = chosen.lineage.begun_ms.max(standing.lineage.begun_ms);
+            chosen.lineage.begun_ms = chosen.lineage.begun_ms.max(status.lineage.begun_ms);
         }
         Verdict::Store(chosen)
     }
@@ -126,7 +126,7 @@ impl Situation {
         let newer =
             self.strangers(survey).filter(|(_, it)| self.is_ancestor_of(it) || self.is_replaced_by(it));
         let (at, newer) = newer.max_by_key(|(at, it)| (it.is_running(), self.is_listed(at)))?;
-        let left = newer.standing.lineage.ancestor(self.ensemble());
+        let left = newer.status.lineage.ancestor(self.ensemble());
         if left.zip(holdings).is_some_and(|(left, holdings)| holdings.is_included_in(left)) {
             // A successor that does not run may yet be undone, and then this vote is needed.
             let pending = Verdict::Wait(Obstacle::Pending(at.clone()));
@@ -158,7 +158,7 @@ impl Situation {
         if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued) {
             return None;
         }
-        let is_led = |it: &Answer| it.standing.has_leader || it.standing.phase == Phase::Unknown;
+        let is_led = |it: &Answer| it.status.has_leader || it.status.phase == Phase::Unknown;
         Some(if self.is_listed_alone() {
             Verdict::Refuse(Obstacle::NeedsList)
         } else if !is_rescued && self.fellows(survey).any(|(at, it)| self.is_listed(at) && is_led(it)) {
@@ -175,8 +175,7 @@ impl Situation {
         let lineage = &self.provenance.lineage;
         let parent = lineage.ancestors.last().filter(|_| lineage.is_shrunk && self.is_sole_voter())?;
         let store = |objector| Verdict::Store(Provenance { objector, ..self.provenance.clone() });
-        let Some((at, objector)) = survey.holders().find(|(_, it)| it.standing.rival == self.ensemble())
-        else {
+        let Some((at, objector)) = survey.holders().find(|(_, it)| it.status.rival == self.ensemble()) else {
             // The writes are still missing while their holder is down.
             let at = self.provenance.objector.as_ref()?;
             let is_down = self.contacts().contains(at) && !survey.answers.contains_key(at);
@@ -199,13 +198,13 @@ impl Situation {
     /// A sole voter needs nobody's vote, so only this rule keeps it from serving beside another ensemble.
     fn avoid_strangers(&self, survey: &Survey) -> Option<Verdict> {
         // Only its data may show that a server is newer.
-        if let Some((at, _)) = self.strangers(survey).find(|(_, it)| it.standing.phase == Phase::Loading) {
+        if let Some((at, _)) = self.strangers(survey).find(|(_, it)| it.status.phase == Phase::Loading) {
             return (self.phase == Phase::Checking).then(|| Verdict::Wait(Obstacle::Pending(at.clone())));
         }
         let list = self.list.as_ref().filter(|_| self.is_sole_voter() && !self.has_stored_list)?;
-        let gives_way = |Answer { standing, .. }: &Answer| {
-            let is_older = standing.lineage.begun_ms < self.provenance.lineage.begun_ms;
-            standing.is_candidate || (is_older && standing.phase != Phase::Unknown)
+        let gives_way = |Answer { status, .. }: &Answer| {
+            let is_older = status.lineage.begun_ms < self.provenance.lineage.begun_ms;
+            status.is_candidate || (is_older && status.phase != Phase::Unknown)
         };
         let is_copy =
             |it: &Answer| it.introduction.node == self.identity.node && it.introduction.server != list.server;
@@ -228,9 +227,9 @@ impl Situation {
         if !is_wanted {
             return None;
         }
-        let may_serve = |Answer { introduction, standing }: &Answer| {
+        let may_serve = |Answer { introduction, status }: &Answer| {
             introduction.node != self.identity.node
-                && (standing.has_leader || !self.members.is_learner(introduction.node))
+                && (status.has_leader || !self.members.is_learner(introduction.node))
         };
         let mut running = self.fellows(survey).filter(|(_, it)| may_serve(it));
         if let Some((at, _)) = mutant!(ShrinksBesideMembers => None, else running.next()) {
@@ -255,17 +254,17 @@ impl Situation {
     }
 
     fn is_ancestor_of(&self, other: &Answer) -> bool {
-        other.standing.lineage.ancestor(self.ensemble()).is_some()
+        other.status.lineage.ancestor(self.ensemble()).is_some()
     }
 
     /// Whether an operator has put the other ensemble in the place of this one, although its lineage does not
     /// name this one. A leftover disk that cannot serve is no such sign, nor is a server of another list.
-    fn is_replaced_by(&self, Answer { introduction, standing }: &Answer) -> bool {
+    fn is_replaced_by(&self, Answer { introduction, status }: &Answer) -> bool {
         mutant!(OldServersOutvoteRestore => return false);
         let mut listed =
             introduction.servers.iter().filter(|(slot, _)| **slot != introduction.server).peekable();
-        standing.lineage.begun_ms > self.provenance.lineage.begun_ms
-            && (standing.is_sole_voter || standing.has_leader)
+        status.lineage.begun_ms > self.provenance.lineage.begun_ms
+            && (status.is_sole_voter || status.has_leader)
             && (listed.peek().is_none() || listed.any(|(_, at)| self.is_listed(at)))
     }
 

@@ -10,7 +10,7 @@ use super::{Introduction, Lineage};
 /// How far a server has come since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) enum Phase {
-    /// It runs a release that sends no standing, and never gives way to another ensemble.
+    /// It runs a release that sends no status, and never gives way to another ensemble.
     #[default]
     Unknown,
     /// It bootstraps, or reads its data.
@@ -23,7 +23,7 @@ pub(crate) enum Phase {
 
 /// The message that follows an [`Introduction`], whose format is frozen.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Standing {
+pub struct ServerStatus {
     pub(super) phase: Phase,
     pub(super) lineage: Lineage,
     /// Whether it is known to hold no entry.
@@ -43,7 +43,7 @@ pub struct Answer {
     /// Who the server is.
     pub introduction: Introduction,
     /// What it holds. The default stands for a release that does not say.
-    pub standing: Standing,
+    pub status: ServerStatus,
 }
 
 /// The result of one round of probes.
@@ -63,11 +63,11 @@ impl Answer {
     }
 
     pub(super) const fn may_have_data(&self) -> bool {
-        self.introduction.has_begun && !self.standing.is_empty
+        self.introduction.has_begun && !self.status.is_empty
     }
 
     pub(super) const fn is_running(&self) -> bool {
-        matches!(self.standing.phase, Phase::Running | Phase::Unknown)
+        matches!(self.status.phase, Phase::Running | Phase::Unknown)
     }
 }
 
@@ -77,19 +77,19 @@ impl Survey {
     pub fn lineage_of(&self, ensemble: ClusterId) -> Lineage {
         let members = self.answers.values().filter(|answer| answer.ensemble() == Some(ensemble));
         // One that has joined with an older release knows less than the others.
-        let lineages = members.map(|answer| &answer.standing.lineage);
+        let lineages = members.map(|answer| &answer.status.lineage);
         lineages.max_by_key(|it| (it.ancestors.len(), it.begun_ms, it.seed)).cloned().unwrap_or_default()
     }
 
     /// The servers whose data counts, with their addresses.
     pub(super) fn holders(&self) -> impl Iterator<Item = (&String, &Answer)> {
-        self.answers.iter().filter(|(_, answer)| answer.may_have_data() && !answer.standing.is_retired)
+        self.answers.iter().filter(|(_, answer)| answer.may_have_data() && !answer.status.is_retired)
     }
 
     /// Whether an empty server may join the ensemble of this answer.
     pub(super) fn is_joinable(&self, answer: &Answer) -> bool {
         let is_superseded =
-            self.holders().any(|(_, other)| other.standing.lineage.ancestor(answer.ensemble()).is_some());
+            self.holders().any(|(_, other)| other.status.lineage.ancestor(answer.ensemble()).is_some());
         answer.may_have_data() && answer.is_running() && !is_superseded
     }
 }
