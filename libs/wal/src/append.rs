@@ -56,7 +56,8 @@ impl Appender {
         disk: Disk,
         directory: PathBuf,
         housekeeper: Arc<Housekeeper>,
-        (segment_bytes, sync): (u64, bool),
+        segment_bytes: u64,
+        sync: bool,
         end: End,
     ) -> Appender {
         let active = Arc::clone(shared.read().active());

@@ -79,9 +79,15 @@ impl Log {
         let Log { shared, disk, directory, options, end } = self;
         let housekeeper =
             Arc::new(Housekeeper::without_thread(disk.clone(), directory.clone(), options.segment_bytes));
-        let settings = (options.segment_bytes, options.sync);
-        let appender =
-            Appender::new(Arc::clone(&shared), disk, directory, Arc::clone(&housekeeper), settings, end);
+        let appender = Appender::new(
+            Arc::clone(&shared),
+            disk,
+            directory,
+            Arc::clone(&housekeeper),
+            options.segment_bytes,
+            options.sync,
+            end,
+        );
         SteppedLog::new(Gate::new(&shared), appender, shared, housekeeper)
     }
 
@@ -111,9 +117,15 @@ impl Log {
             options.wait_for_space,
         )?);
         let disk = disk.waiting(housekeeper.space_wait());
-        let settings = (options.segment_bytes, options.sync);
-        let appender =
-            Appender::new(Arc::clone(&shared), disk, directory, Arc::clone(&housekeeper), settings, end);
+        let appender = Appender::new(
+            Arc::clone(&shared),
+            disk,
+            directory,
+            Arc::clone(&housekeeper),
+            options.segment_bytes,
+            options.sync,
+            end,
+        );
         Writer::spawn(shared, housekeeper, &options, appender, on_durable, on_failure)
     }
 }

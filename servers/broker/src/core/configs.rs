@@ -158,8 +158,8 @@ impl Core {
         rights: &Rights,
     ) {
         let responses = request.resources.iter().map(|resource| {
-            let named = (resource.resource_type, resource.resource_name.as_str());
-            self.configure(named, request.validate_only, rights, |mut values| {
+            let name = &resource.resource_name;
+            self.configure(resource.resource_type, name, request.validate_only, rights, |mut values| {
                 resource.configs.iter().try_for_each(|config| alter(&mut values, config))?;
                 consistent(values)
             })
@@ -171,8 +171,10 @@ impl Core {
     /// Replaces all settings of topics.
     pub(super) fn replace_configs(&mut self, id: RequestId, request: &AlterConfigsRequest, rights: &Rights) {
         let responses = request.resources.iter().map(|resource| {
-            let named = (resource.resource_type, resource.resource_name.as_str());
-            self.configure(named, request.validate_only, rights, |_| initial(&resource.configs))
+            let name = &resource.resource_name;
+            self.configure(resource.resource_type, name, request.validate_only, rights, |_| {
+                initial(&resource.configs)
+            })
         });
         let response = AlterConfigsResponse { responses: responses.collect(), ..Default::default() };
         self.answer_after(id, Answer::Message(Response::AlterConfigs(response)));
@@ -180,7 +182,8 @@ impl Core {
 
     fn configure(
         &mut self,
-        (resource_type, name): (i8, &str),
+        resource_type: i8,
+        name: &str,
         validate_only: bool,
         rights: &Rights,
         change: impl FnOnce(Values) -> Result<Values, ApiError>,

@@ -212,15 +212,17 @@ impl ConnectionContext {
                 Some(Request::Envelope(wrapped)) if sender.is_node => {
                     let malformed = || CloseReason::Requested("an envelope is malformed".to_owned());
                     let inner = envelope::open_request(wrapped).ok_or_else(malformed)?;
-                    let from = (Arc::clone(&client), inner.principal, inner.host);
+                    let client = Arc::clone(&client);
                     InFlight {
                         envelope: Some(header),
-                        ..self.submit(inner.header, inner.request, from).await?
+                        ..self
+                            .submit(inner.header, inner.request, client, inner.principal, inner.host)
+                            .await?
                     }
                 }
                 Some(request) => {
-                    let from = (Arc::clone(&client), sender.session.principal.clone(), sender.address.ip());
-                    self.submit(header, request, from).await?
+                    let principal = sender.session.principal.clone();
+                    self.submit(header, request, Arc::clone(&client), principal, sender.address.ip()).await?
                 }
                 // The `ApiVersions` version is unsupported. Every client understands a version 0 response.
                 None => InFlight {
@@ -245,7 +247,9 @@ impl ConnectionContext {
         &self,
         header: Header,
         request: Request,
-        (client, principal, host): (Arc<str>, Principal, IpAddr),
+        client: Arc<str>,
+        principal: Principal,
+        host: IpAddr,
     ) -> Result<InFlight, CloseReason> {
         let (request, refusals) = match request {
             Request::Produce(request) => {

@@ -1,13 +1,11 @@
 //! Joins the cluster: registers this broker, and binds its peer port.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use quorumkv_node::Dialer;
 use quorumkv_protocol::ClusterId;
 use quorumkv_scaling::Pod;
-use quorumkv_secure::Security;
 use quorumkv_server::Tasks;
 use quorumkv_server::listener::Listener;
 use quorumkv_zookeeper::Access;
@@ -15,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, StartError};
+use super::{Cluster, Config, StartError};
 use crate::core::Broker;
 use crate::server::registry::{Registration, Registry};
 use crate::storage::data_dir::{DataDir, InitialMembers};
@@ -40,17 +38,19 @@ pub(super) struct Discovery {
 /// Registers this broker, and waits until the initial members are known.
 pub(super) async fn join(
     data_dir: &mut DataDir,
-    (cluster, pod): (&Cluster, Option<Pod>),
-    (host, security): (IpAddr, &Security),
-    (me, page_port): (&Broker, Option<u16>),
+    config: &Config,
+    cluster: &Cluster,
+    me: &Broker,
+    page_port: Option<u16>,
     tasks: &Tasks,
     stopping: CancellationToken,
 ) -> Result<Discovery, StartError> {
     quorumkv_connect::persist_in(data_dir.path().join(quorumkv_connect::ADDRESSES_FILE));
-    let listener = Listener::bind(host, cluster.peer_port)?;
+    let listener = Listener::bind(config.host, cluster.peer_port)?;
     let port = listener.address().port();
     let peer_host = cluster.peer_host.as_ref().unwrap_or(&me.host);
     let address = format!("{peer_host}:{port}");
+    let security = &config.security;
     let dialer = Dialer::new(security.clone(), Some(&address));
     let registered = Registration::new(me, data_dir.node(), address, page_port).secured(security);
     let (servers, root) = (cluster.servers.clone(), cluster.root.clone());
@@ -61,7 +61,7 @@ pub(super) async fn join(
     let access = Access::server(security, &root, &["brokers"]);
     let registry = Registry { servers, root, access, me: registered, known };
     tasks.spawn(registry.run(cluster.size, to_brokers, to_first, stopping.clone()));
-    if let Some(pod) = pod.clone() {
+    if let Some(pod) = config.pod.clone() {
         tasks.spawn_until(stopping.clone(), pod.follow());
     }
     if data_dir.identity.first.is_none() {
@@ -85,5 +85,5 @@ pub(super) async fn join(
         let members = members.map(|voter| (voter.node.get(), voter.address)).collect();
         data_dir.save_initial_members(InitialMembers { cluster: id.get(), members })?;
     }
-    Ok(Discovery { brokers, listener, dialer, pod, stopping })
+    Ok(Discovery { brokers, listener, dialer, pod: config.pod.clone(), stopping })
 }

@@ -116,7 +116,8 @@ fn fill(store: &Store, plan: &mut FetchPlan, share: usize, version: i16) -> Fill
             found = store.read_within(read.partition, read.offset, first.first_bytes);
         }
         let Ok(found) = found else {
-            refuse(&mut plan.response, read.at, version);
+            let (topic, partition) = read.at;
+            refuse(&mut plan.response, topic, partition, version);
             available = usize::MAX;
             continue;
         };
@@ -133,7 +134,7 @@ fn fill(store: &Store, plan: &mut FetchPlan, share: usize, version: i16) -> Fill
 }
 
 /// Fails one partition with a retriable error. Meanwhile the damage is logged and repaired.
-fn refuse(response: &mut FetchResponse, (topic, partition): (usize, usize), version: i16) {
+fn refuse(response: &mut FetchResponse, topic: usize, partition: usize, version: i16) {
     let is_known = version >= STORAGE_ERROR_SINCE;
     let error = if is_known { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower };
     response.responses[topic].partitions[partition].error_code = error.number();
@@ -153,7 +154,8 @@ mod tests {
     async fn fetch(
         fetcher: &Fetcher,
         offsets: &[i64],
-        (min_bytes, max_bytes): (usize, usize),
+        min_bytes: usize,
+        max_bytes: usize,
     ) -> Option<(Vec<(i16, usize)>, Option<OwnedSemaphorePermit>)> {
         let partitions = vec![PartitionData::default(); offsets.len()];
         let responses = vec![FetchableTopicResponse { partitions, ..Default::default() }];
@@ -189,10 +191,10 @@ mod tests {
         data.append(0..15);
         let fetcher = Fetcher::new(Arc::clone(&data.store));
         for (offset, is_answered) in [(0, true), (9, true), (14, false)] {
-            let fetched = fetch(&fetcher, &[offset], (250_000, 250_000)).await;
+            let fetched = fetch(&fetcher, &[offset], 250_000, 250_000).await;
             assert_eq!(fetched.is_some(), is_answered, "from {offset}");
         }
-        let (found, _) = fetch(&fetcher, &[0, 0], (1, 10)).await.expect("it is answered");
+        let (found, _) = fetch(&fetcher, &[0, 0], 1, 10).await.expect("it is answered");
         assert!(found[0].1 > 100 << 10 && found[1].1 == 0, "only the first batch exceeds a limit: {found:?}");
     }
 
@@ -203,7 +205,7 @@ mod tests {
         let fetcher = Fetcher::new(Arc::clone(&data.store));
         let others = u32::try_from(BUDGET_BYTES - (16 << 20)).expect("it fits");
         let _others = fetcher.budget.acquire_many(others).await;
-        let (found, share) = fetch(&fetcher, &[0; 9], (1, 1 << 20)).await.expect("it is answered");
+        let (found, share) = fetch(&fetcher, &[0; 9], 1, 1 << 20).await.expect("it is answered");
         let bytes: usize = found.iter().map(|(_, bytes)| bytes).sum();
         assert!((1 << 20..=2 << 20).contains(&bytes), "{bytes} bytes");
         assert_eq!(fetcher.budget.available_permits(), (16 << 20) - bytes);
@@ -217,7 +219,7 @@ mod tests {
         data.append(0..12);
         data.flip(1_000);
         let fetcher = Fetcher::new(Arc::clone(&data.store));
-        let (found, _) = fetch(&fetcher, &[0, 11], (1, 1 << 20)).await.expect("it is answered");
+        let (found, _) = fetch(&fetcher, &[0, 11], 1, 1 << 20).await.expect("it is answered");
         assert!(found[0] == (56, 0) && found[1].0 == 0 && found[1].1 > 0, "{found:?}");
     }
 }

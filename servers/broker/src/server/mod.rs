@@ -190,9 +190,10 @@ impl Server {
             Some(cluster) => {
                 let discovery = discovery::join(
                     &mut data_dir,
-                    (cluster, pod.clone()),
-                    (config.host, &config.security),
-                    (&me, page_port),
+                    &config,
+                    cluster,
+                    &me,
+                    page_port,
                     &tasks,
                     stopping.clone(),
                 )

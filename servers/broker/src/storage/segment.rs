@@ -123,7 +123,7 @@ impl Segment {
             SegmentMeta { base: first.base, bytes: 0, newest_ms: i64::MIN, rewritten: None },
             SystemTime::now(),
         );
-        Ok(Self::of(path, meta, first.newest_ms, (now, now)))
+        Ok(Self::of(path, meta, first.newest_ms, now, now))
     }
 
     /// Opens a file, and truncates it to its checkpointed size. A missing or short file is marked as suspect.
@@ -141,8 +141,8 @@ impl Segment {
         let mut header = [0; HEADER_BYTES];
         let first = file.read_exact_at(&mut header, 0).ok().and_then(|()| Batch::read(&header).ok());
         let written = metadata.modified()?;
-        let times = (metadata.created().unwrap_or(written), written);
-        let segment = Self::of(path, meta, first.map_or(-1, |first| first.newest_ms), times);
+        let created = metadata.created().unwrap_or(written);
+        let segment = Self::of(path, meta, first.map_or(-1, |first| first.newest_ms), created, written);
         if metadata.len() < meta.bytes {
             segment.suspect();
             // An append would leave a hole, and the next start would consider the file complete.
@@ -153,15 +153,10 @@ impl Segment {
 
     /// A read-only view of a checkpoint's file.
     pub(super) fn view(path: PathBuf, meta: SegmentMeta) -> Self {
-        Self::of(path, meta, -1, (SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH))
+        Self::of(path, meta, -1, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH)
     }
 
-    fn of(
-        path: PathBuf,
-        meta: SegmentMeta,
-        first_ms: i64,
-        (created, written): (SystemTime, SystemTime),
-    ) -> Self {
+    fn of(path: PathBuf, meta: SegmentMeta, first_ms: i64, created: SystemTime, written: SystemTime) -> Self {
         Self {
             base: meta.base,
             rewritten: meta.rewritten,

@@ -34,7 +34,8 @@ pub(super) fn read(
     state: &State,
     settings: &Settings,
     watches: &mut Watches,
-    (id, connection): (ConnectionId, &mut Connection),
+    id: ConnectionId,
+    connection: &mut Connection,
     request: &Request,
 ) -> Result<Reply, ErrorCode> {
     let tree = &state.tree;

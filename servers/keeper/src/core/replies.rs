@@ -192,7 +192,7 @@ impl Keeper {
                 Item::After { result, last, .. } => (shown_zxid(meta.op, &result, applied), result, last),
                 Item::Read(request) => {
                     let (state, settings, watches) = (&self.state, &self.settings, &mut self.watches);
-                    (applied, reads::read(state, settings, watches, (id, connection), &request), false)
+                    (applied, reads::read(state, settings, watches, id, connection, &request), false)
                 }
             };
             connection.reply(meta.xid, zxid, &result);

@@ -37,7 +37,7 @@ impl Sessions {
     }
 
     /// The deadline of a session that is touched now.
-    fn deadline((interval_ms, grace_ms): (u64, u64), timeout_ms: i32, now_ms: u64) -> u64 {
+    fn deadline(interval_ms: u64, grace_ms: u64, timeout_ms: i32, now_ms: u64) -> u64 {
         let exact = now_ms + u64::try_from(timeout_ms).unwrap_or(0) + grace_ms;
         (exact / interval_ms + 1) * interval_ms
     }
@@ -51,7 +51,7 @@ impl Sessions {
         server: Option<NodeId>,
         now_ms: u64,
     ) {
-        let deadline_ms = Self::deadline((self.interval_ms, self.grace_ms), timeout_ms, now_ms);
+        let deadline_ms = Self::deadline(self.interval_ms, self.grace_ms, timeout_ms, now_ms);
         let before =
             self.live.insert(id, LiveSession { timeout_ms, deadline_ms, password, server, closing: false });
         assert!(before.is_none(), "a session is added once");
@@ -63,7 +63,7 @@ impl Sessions {
         self.grace_ms = grace_ms;
         self.by_deadline.clear();
         for (&id, live) in self.live.iter_mut().filter(|(_, live)| !live.closing) {
-            live.deadline_ms = Self::deadline((self.interval_ms, grace_ms), live.timeout_ms, now_ms);
+            live.deadline_ms = Self::deadline(self.interval_ms, grace_ms, live.timeout_ms, now_ms);
             self.by_deadline.entry(live.deadline_ms).or_default().insert(id);
         }
     }
@@ -105,7 +105,7 @@ impl Sessions {
         if *live.server.get_or_insert(server) != server {
             return false;
         }
-        let deadline_ms = Self::deadline((self.interval_ms, self.grace_ms), live.timeout_ms, now_ms);
+        let deadline_ms = Self::deadline(self.interval_ms, self.grace_ms, live.timeout_ms, now_ms);
         if live.deadline_ms != deadline_ms && !live.closing {
             let before = std::mem::replace(&mut live.deadline_ms, deadline_ms);
             self.unschedule(before, id);

@@ -21,7 +21,8 @@ pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Bootstraps the ensemble, or joins an existing one.
 pub(super) async fn run(
     mut directory: Directory,
-    (config, own): (&Config, &ensemble::Config),
+    config: &Config,
+    own: &ensemble::Config,
     local: &LocalServer,
     dialer: &Dialer,
 ) -> Result<Directory, StartError> {

@@ -96,7 +96,8 @@ pub(super) struct Peer {
 pub(super) async fn serve<R, W>(
     context: Context,
     peer: Peer,
-    (read, mut write): (R, W),
+    read: R,
+    mut write: W,
 ) -> Result<(), ConnectionError>
 where
     R: AsyncRead + Unpin,
@@ -146,7 +147,7 @@ where
     let login = async {
         let Some(undecided) = &mut undecided else { return std::future::pending().await };
         // The state of a login is allocated only where logins are enabled.
-        Box::pin(authenticator.run(undecided, stall, (connection, &context.events))).await
+        Box::pin(authenticator.run(undecided, stall, connection, &context.events)).await
     };
     let ended = tokio::select! {
         ended = login => Err(ConnectionError::Login(ended)),
@@ -251,7 +252,8 @@ mod tests {
         let peer =
             Peer { connection: ConnectionId(1), address, certificate: None, user: None, is_tls: false };
         let (mut client, server) = duplex(100);
-        let serving = tokio::spawn(serve(context, peer, split(server)));
+        let (read, write) = split(server);
+        let serving = tokio::spawn(serve(context, peer, read, write));
         client.write_all(&PACKET).await.expect("written");
         let Some(Event::Opened { handle, .. }) = owner.recv().await else { panic!("there is a connection") };
         assert!(matches!(owner.recv().await, Some(Event::Packets { .. })));

@@ -49,14 +49,15 @@ impl Discovery {
         &self,
         peers: &Peers<PeerEvent, LoggedTxn>,
         ensemble: ClusterId,
-        (target, own): (&Roster, u8),
+        target: &Roster,
+        own: u8,
         events: &mpsc::Sender<Event>,
     ) {
         for (&server, address) in target.servers.iter().filter(|(server, _)| **server != own) {
             let (events, address, me) = (events.clone(), address.clone(), peers.me);
             let dialer = peers.dialer.clone();
             peers.tasks.spawn(async move {
-                if let Some(joining) = find(&dialer, (me, ensemble), server, &address).await {
+                if let Some(joining) = find(&dialer, me, ensemble, server, &address).await {
                     // The owner may have exited.
                     let _ = events.send(Event::JoiningServer(joining)).await;
                 }
@@ -68,7 +69,8 @@ impl Discovery {
 /// The server at this address, if it has that slot.
 async fn find(
     dialer: &Dialer,
-    (me, ensemble): (NodeId, ClusterId),
+    me: NodeId,
+    ensemble: ClusterId,
     server: u8,
     address: &str,
 ) -> Option<JoiningServer> {

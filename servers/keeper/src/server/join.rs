@@ -33,9 +33,11 @@ pub(super) struct JoinedServer {
 /// directory was replaced, so the server has to start again.
 pub(super) async fn join(
     config: &Config,
-    (events, peer_events): (mpsc::Sender<Event>, mpsc::Sender<PeerEvent>),
+    events: mpsc::Sender<Event>,
+    peer_events: mpsc::Sender<PeerEvent>,
     tasks: Tasks,
-    (stopping, closing): (&CancellationToken, &CancellationToken),
+    stopping: &CancellationToken,
+    closing: &CancellationToken,
     to_failure: &Arc<watch::Sender<Option<String>>>,
 ) -> Result<Option<JoinedServer>, StartError> {
     // A server may know only the wildcard address that it listens on, so it states none.
@@ -55,7 +57,7 @@ pub(super) async fn join(
         listen(config, list, &port).await?;
         directory.expect_others();
         if !directory.identity().has_begun {
-            directory = bootstrap::run(directory, (config, list), &local, &peers.dialer).await?;
+            directory = bootstrap::run(directory, config, list, &local, &peers.dialer).await?;
         }
     } else {
         peers.tasks.spawn_until(stopping.clone(), listen_at_former_address(config.clone(), port));
@@ -77,7 +79,7 @@ pub(super) async fn join(
     local.set_members(&state.members);
     let (snapshot, entries) = (state.clone(), recovered.unapplied.clone());
     let holdings = blocking(move || Holdings::new(snapshot, &entries)).await?;
-    let Some(storage) = succession::settle(config, (&local, &peers.dialer), storage, holdings).await? else {
+    let Some(storage) = succession::settle(config, &local, &peers.dialer, storage, holdings).await? else {
         return Ok(None);
     };
     if let Some(ensemble_config) =
@@ -87,7 +89,7 @@ pub(super) async fn join(
     }
     let driver = Driver::new(peers.me, &recovered, state.members.clone());
     let host = ReplicaHost::new(driver, cluster, peers, closing.clone());
-    local.update(|situation| situation.runs(&state, (recovered.last, host.replica().configuration()), false));
+    local.update(|situation| situation.runs(&state, recovered.last, host.replica().configuration(), false));
     Ok(Some(JoinedServer { storage, host, local, state, durable }))
 }
 

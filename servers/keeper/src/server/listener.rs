@@ -64,7 +64,8 @@ impl Clients {
         let certificate = stream.caller().certificate().and_then(|certificate| subject(certificate.der()));
         let user = certified_user(&self.context.security, stream.caller());
         let peer = Peer { connection, address, certificate, user, is_tls: stream.is_tls() };
-        serve(self.context.clone(), peer, stream.into_split()).await
+        let (read, write) = stream.into_split();
+        serve(self.context.clone(), peer, read, write).await
     }
 
     /// Logs why a connection has ended. ZooKeeper's protocol has no way to tell the client.

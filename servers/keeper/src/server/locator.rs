@@ -38,7 +38,8 @@ impl Locator {
     /// Probes the other listed servers, at most once per interval.
     pub(super) fn probe(
         &mut self,
-        (list, cluster): (&ensemble::Config, ClusterId),
+        list: &ensemble::Config,
+        cluster: ClusterId,
         dialer: &Dialer,
         tasks: &Tasks,
         events: &mpsc::Sender<Event>,

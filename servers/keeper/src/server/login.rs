@@ -108,7 +108,8 @@ impl Authenticator {
         &mut self,
         tokens: &mut mpsc::Receiver<SaslToken>,
         within: Duration,
-        (connection, owner): (ConnectionId, &mpsc::Sender<Event>),
+        connection: ConnectionId,
+        owner: &mpsc::Sender<Event>,
     ) -> LoginEnd {
         let mut reloads = self.security.reloads();
         let mut deadline = std::pin::pin!(sleep(within));

@@ -28,13 +28,13 @@ use super::discovery::Discovery;
 use super::forwarding::{ForwardingLink, LinkEvent};
 use super::four_letter::{self, Status};
 use super::frames::Charge;
+use super::join::JoinedServer;
 use super::locator::Locator;
 use super::notices::Notices;
 use super::outbox::OutboxBudget;
 use super::peers::LocalServer;
 use super::tasks::TaskResult;
 use super::{Config, PeerEvent};
-use crate::core::state::State;
 use crate::core::{ConnectionId, Input, Keeper, LeaderReply, LoginStep, Settings};
 use crate::storage::Storage;
 
@@ -119,14 +119,13 @@ struct Connection {
 
 impl Owner {
     pub(super) fn new(
-        state: State,
-        storage: Storage,
-        (host, local): (ReplicaHost<Keeper>, LocalServer),
+        joined: JoinedServer,
         config: &Config,
         status: Status,
         outboxes: Arc<OutboxBudget>,
         events: mpsc::Sender<Event>,
     ) -> Self {
+        let JoinedServer { storage, host, local, state, .. } = joined;
         let (settings, security) = (config.settings(), config.security.clone());
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();

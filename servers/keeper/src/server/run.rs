@@ -19,7 +19,7 @@ use super::admin::Admin;
 use super::connection::Context;
 use super::four_letter::{self, Status};
 use super::frames::Budget;
-use super::join::{JoinedServer, join};
+use super::join::join;
 use super::listener::Clients;
 use super::outbox::OutboxBudget;
 use super::owner::{Event, Owner, Sources};
@@ -124,21 +124,16 @@ impl Run {
         let probed = may_wait_for_others(config).then(|| config.four_letter_words.clone());
         let joining = async {
             pods::list_all_pods(config).await?;
-            join(
-                config,
-                (events_in.clone(), peers_in),
-                tasks.clone(),
-                (stopping, &shutdown.linked),
-                to_failure,
-            )
-            .await
+            join(config, events_in.clone(), peers_in, tasks.clone(), stopping, &shutdown.linked, to_failure)
+                .await
         };
         let joined = tokio::select! {
             joined = joining => joined?,
             never = startup::refuse_clients(&mut ports.listener, probed.as_ref()) => match never {},
         };
-        let Some(JoinedServer { storage, host, local, state, durable }) = joined else { return Ok(None) };
-        let (watched, dialer, stop) = (local.clone(), host.peers.dialer.clone(), stopping.clone());
+        let Some(joined) = joined else { return Ok(None) };
+        let (watched, dialer, stop) =
+            (joined.local.clone(), joined.host.peers.dialer.clone(), stopping.clone());
         tasks.spawn_until(stopping.clone(), async move {
             watched.restart.run_until_cancelled(succession::watch(&watched, &dialer)).await;
             stop.cancel();
@@ -146,7 +141,8 @@ impl Run {
         admin.owner.get_or_init(|| events_in.clone());
         let addresses = ports.addresses;
         let (status, outboxes) = ports.serve_clients(config, &shutdown);
-        let owner = Owner::new(state, storage, (host, local), config, status, outboxes, events_in);
+        let durable = joined.durable.clone();
+        let owner = Owner::new(joined, config, status, outboxes, events_in);
         let sources =
             Sources { events, peers, durable, failure: to_failure.subscribe(), stopping: stopping.clone() };
         Ok(Some(Self { addresses, owner: tokio::spawn(owner.run(sources)), shutdown }))

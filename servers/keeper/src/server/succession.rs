@@ -51,7 +51,8 @@ pub(super) async fn rescue(config: &Config, dialer: &Dialer) -> Result<bool, Sta
 /// Waits until the data may be served, and returns its storage. `None`: it was replaced, so start again.
 pub(super) async fn settle(
     config: &Config,
-    (local, dialer): (&LocalServer, &Dialer),
+    local: &LocalServer,
+    dialer: &Dialer,
     storage: Storage,
     holdings: Holdings,
 ) -> Result<Option<Storage>, StartError> {
@@ -126,7 +127,7 @@ fn shrink(config: &Config, situation: &Situation, holdings: &Holdings) -> Result
         zxid = format_args!("{:#x}", holdings.state().tree.last_zxid()),
         "shrinking the ensemble to this server, because no other is listed or runs: it lacks any writes that the others have taken without it"
     );
-    Directory::shrink(&config.data_dir, &config.storage, config.slot(), (situation, holdings))
+    Directory::shrink(&config.data_dir, &config.storage, config.slot(), situation, holdings)
 }
 
 fn rejoin(config: &Config, situation: &Situation) -> Result<(), OpenError> {

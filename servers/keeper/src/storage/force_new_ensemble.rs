@@ -71,7 +71,7 @@ impl Directory {
         let begun_ms = if source == Seed::Restore { now_ms() } else { 0 };
         let lineage = Lineage { begun_ms, seed: Some(rank), ..Lineage::default() };
         let provenance = Provenance { lineage, is_candidate: true, ..Provenance::default() };
-        directory.stage(options, (&identity, &provenance, &first_state(&identity, tree)), Old::Discard)?;
+        directory.stage(options, &identity, &provenance, &first_state(&identity, tree), Old::Discard)?;
         Ok(directory.commit(&options.faults)?)
     }
 
@@ -80,10 +80,11 @@ impl Directory {
         dir: &Path,
         options: &Options,
         server: u8,
-        survivor: (&Situation, &Holdings),
+        situation: &Situation,
+        holdings: &Holdings,
     ) -> Result<(), OpenError> {
         let directory = DataDirectory::open(dir, &options.faults)?;
-        directory.stage_successor(options, server, survivor, true)?;
+        directory.stage_successor(options, server, situation, holdings, true)?;
         Ok(directory.commit(&options.faults)?)
     }
 
@@ -97,7 +98,7 @@ impl Directory {
     ) -> Result<(), OpenError> {
         let directory = DataDirectory::open(dir, &options.faults)?;
         let (identity, state) = (Identity::new(server, false), State::first(Configuration::UNKNOWN));
-        directory.stage(options, (&identity, provenance, &state), old)?;
+        directory.stage(options, &identity, provenance, &state, old)?;
         Ok(directory.commit(&options.faults)?)
     }
 }
@@ -108,7 +109,8 @@ impl DataDirectory {
         &self,
         options: &Options,
         server: u8,
-        (situation, holdings): (&Situation, &Holdings),
+        situation: &Situation,
+        holdings: &Holdings,
         is_shrunk: bool,
     ) -> Result<Identity, OpenError> {
         let (identity, time_ms) = (Identity::new(server, true), now_ms());
@@ -117,7 +119,9 @@ impl DataDirectory {
         let provenance = situation.successor(holdings, is_shrunk, time_ms);
         self.stage(
             options,
-            (&identity, &provenance, &state),
+            &identity,
+            &provenance,
+            &state,
             if is_shrunk { Old::Keep } else { Old::Discard },
         )?;
         Ok(identity)

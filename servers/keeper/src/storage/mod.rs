@@ -266,9 +266,15 @@ impl Storage {
     ) -> Result<(Self, Opened), OpenError> {
         let first = directory.first();
         let Directory { directory, options, identity, has_list } = directory;
-        let begin = (identity.node, first, identity.has_log);
-        let found =
-            recover::recover(&directory, &options, begin, routes, on_durable, Arc::clone(&on_failure))?;
+        let found = recover::recover(
+            &directory,
+            &options,
+            &identity,
+            first,
+            routes,
+            on_durable,
+            Arc::clone(&on_failure),
+        )?;
         if has_list && !identity.has_log {
             Identity { has_log: true, ..identity }.write(directory.path(), &options.faults)?;
         }

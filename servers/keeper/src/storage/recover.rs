@@ -7,14 +7,14 @@ use quorumkv_node::log::{LogOptions, OpenLogError, Synced, entry_id, read_entrie
 use quorumkv_node::{LogWriter, Routes};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{PersistId, Recovered};
 use quorumkv_wal as wal;
 
 use super::directory::DataDirectory;
 use super::disk::Faults;
 use super::snapshot::{self, SnapshotError, SnapshotMeta};
-use super::{OnFailure, OpenError, Options};
+use super::{Identity, OnFailure, OpenError, Options};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
 
@@ -32,12 +32,13 @@ pub(super) struct Recovery {
     pub(super) logged_bytes: u64,
 }
 
-/// Recovers the directory of the server `me`, whose ensemble had the initial members `first`. With `has_log`,
-/// a missing log is an error.
+/// Recovers the directory of a server whose ensemble had the initial members `first`. A missing log is an
+/// error if `identity.has_log` is set.
 pub(super) fn recover(
     directory: &DataDirectory,
     options: &Options,
-    (me, first, has_log): (NodeId, Configuration, bool),
+    identity: &Identity,
+    first: Configuration,
     routes: Arc<Routes<LoggedTxn>>,
     on_durable: impl FnMut(Option<PersistId>, Synced) + Send + 'static,
     on_failure: OnFailure,
@@ -50,11 +51,11 @@ pub(super) fn recover(
     let snapshot = state.applied;
     // In an ensemble, the state may be ahead of this server's log. A single voter applies only what is
     // durable, so its log must have reached every snapshot, even one that can no longer be read.
-    let is_standalone = state.is_standalone(me);
+    let is_standalone = state.is_standalone(identity.node);
     let known_durable = if is_standalone { newest } else { 0 };
     let replayed = if is_standalone { replay(&directory.log(), &mut state)? } else { 0 };
     let log_options = LogOptions {
-        must_exist: has_log,
+        must_exist: identity.has_log,
         files: wal::Options {
             segment_bytes: options.segment_bytes,
             // Much less arrives during one sync, and the memory of a group is never freed.

@@ -37,7 +37,9 @@ impl DataDirectory {
     pub(super) fn stage(
         &self,
         options: &Options,
-        (identity, provenance, state): (&Identity, &Provenance, &State),
+        identity: &Identity,
+        provenance: &Provenance,
+        state: &State,
         old: Old,
     ) -> Result<(), OpenError> {
         let (path, faults) = (self.path().join(STAGED), &options.faults);

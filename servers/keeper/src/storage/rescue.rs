@@ -114,7 +114,7 @@ impl RescuePlan {
 impl Rescue {
     pub(crate) fn run(&self, options: &Options, server: u8) -> Result<(), OpenError> {
         let Self { situation, holdings, source, target } = self;
-        let identity = target.stage_successor(options, server, (situation, holdings), false)?;
+        let identity = target.stage_successor(options, server, situation, holdings, false)?;
         let ensemble = ensemble_of(&identity).expect("a standalone server is an ensemble");
         mark_rescued(source.path(), ensemble, &options.faults).map_err(unwritable)?;
         target.commit(&options.faults)?;

@@ -309,7 +309,7 @@ impl Core {
             outputs.extend(self.reader.next_reads(now).into_iter().map(Output::Read));
             let (position, begins) = (self.applier.position(), !self.applier.is_stuck());
             self.sequencer.defers_turns = self.applier.lags();
-            self.sequencer.send((now, self.wall), position, begins, outputs);
+            self.sequencer.send(now, self.wall, position, begins, outputs);
         }
     }
 

@@ -218,7 +218,8 @@ impl Records {
     /// that are missing. `has_client` says whether a write of this server waits for them.
     pub(super) fn check(
         &mut self,
-        (now, since): (i64, i64),
+        now: i64,
+        since: i64,
         batches: &[Executed<'_>],
         has_client: bool,
         outputs: &mut Vec<Output>,

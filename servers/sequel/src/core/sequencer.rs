@@ -132,9 +132,9 @@ impl Sequencer {
         }
     }
 
-    /// Appends the next batch, if possible. `now` includes the wall clock, and `end` is a position that the
+    /// Appends the next batch, if possible. `wall` is the wall-clock time, and `end` is a position that the
     /// log has reached. New batches are formed only if this server can execute them.
-    pub(super) fn send(&mut self, now: (i64, i64), end: u64, begins: bool, outputs: &mut Vec<Output>) {
+    pub(super) fn send(&mut self, now: i64, wall: i64, end: u64, begins: bool, outputs: &mut Vec<Output>) {
         if !self.connected {
             return;
         }
@@ -147,7 +147,7 @@ impl Sequencer {
         }
         if begins
             && self.sent.len() < MAX_SENT
-            && let Some(mut sent) = self.next_batch(now)
+            && let Some(mut sent) = self.next_batch(now, wall)
         {
             outputs.push(sent.create(end));
             self.sent.push_back(sent);
@@ -155,7 +155,7 @@ impl Sequencer {
     }
 
     /// Forms a batch from the waiting requests.
-    fn next_batch(&mut self, (now, wall): (i64, i64)) -> Option<Sent> {
+    fn next_batch(&mut self, now: i64, wall: i64) -> Option<Sent> {
         let (mut requests, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.waiting.front() {
             if self.defers_turns && matches!(next.request.work, Work::Turn(_)) {

@@ -20,7 +20,8 @@ pub(crate) fn parse(out: &mut BytesMut, name: &str, sql: &str, types: &[u32]) {
 
 pub(crate) fn bind<'a>(
     out: &mut BytesMut,
-    (portal, statement): (&str, &str),
+    portal: &str,
+    statement: &str,
     formats: &[i16],
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
     results: &[i16],

@@ -182,7 +182,8 @@ impl World {
             let (keeper, replica) = (&process.keeper, &process.driver.replica);
             situation.runs(
                 keeper.state(),
-                (replica.status().last, replica.configuration()),
+                replica.status().last,
+                replica.configuration(),
                 keeper.has_leader(),
             );
         }

@@ -36,7 +36,7 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn new(context: &Context<'_>, (id, start, end): (PartitionId, i64, i64)) -> Self {
+    pub(super) fn new(context: &Context<'_>, id: PartitionId, start: i64, end: i64) -> Self {
         let Context { scan, store, .. } = context;
         let order = scan.order;
         let (first, last, frontier_ms) = match order {

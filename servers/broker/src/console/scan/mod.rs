@@ -99,7 +99,8 @@ impl Scan {
     pub fn run(&self, store: &Store) -> Page {
         let (needle, started) = (self.search.to_lowercase(), Instant::now());
         let mut context = Context { store, scan: self, needle, started, spent_bytes: 0, undecodable: 0 };
-        let mut lanes: Vec<Lane> = self.partitions.iter().map(|it| Lane::new(&context, *it)).collect();
+        let mut lanes: Vec<Lane> =
+            self.partitions.iter().map(|&(id, start, end)| Lane::new(&context, id, start, end)).collect();
         let ranked = |lane: &Lane, at: usize| Some((lane.rank()?, at));
         let mut queue: BinaryHeap<_> = lanes.iter().zip(0..).filter_map(|(it, at)| ranked(it, at)).collect();
         let mut records = Vec::new();

@@ -163,7 +163,7 @@ impl Group {
         let instance = request.group_instance_id.as_deref().filter(|_| given.is_empty());
         let replaced = instance.and_then(|instance| self.instance(instance));
         match self.admit(now, &context, &request) {
-            Ok(name) => self.rejoin(now, delay_ms, context, (&name, replaced), request),
+            Ok(name) => self.rejoin(now, delay_ms, context, &name, replaced, request),
             Err((code, member_id)) => {
                 let response = JoinGroupResponse {
                     error_code: code.number(),
@@ -254,7 +254,8 @@ impl Group {
         now: u64,
         delay_ms: u64,
         context: JoinContext,
-        (name, replaced): (&str, Option<String>),
+        name: &str,
+        replaced: Option<String>,
         request: JoinGroupRequest,
     ) {
         // A slice would keep the whole request in memory.

@@ -106,8 +106,8 @@ impl Core {
                 let response = HeartbeatResponse { error_code: error.number(), ..Default::default() };
                 self.answer(id, Response::Heartbeat(response));
             }
-            Request::LeaveGroup(request) => self.leave(now, (id, version), request),
-            Request::OffsetCommit(request) => self.commit((id, version), request, rights),
+            Request::LeaveGroup(request) => self.leave(now, id, version, request),
+            Request::OffsetCommit(request) => self.commit(id, version, request, rights),
             Request::DeleteGroups(request) => {
                 let results = request.groups_names.into_iter().map(|group_id| {
                     let refusal = rights.refuses(Resource::Group(&group_id));
@@ -190,7 +190,7 @@ impl Core {
         self.expire_groups();
     }
 
-    fn leave(&mut self, now: u64, (id, version): (RequestId, i16), request: LeaveGroupRequest) {
+    fn leave(&mut self, now: u64, id: RequestId, version: i16, request: LeaveGroupRequest) {
         let LeaveGroupRequest { group_id, member_id, members } = request;
         if group_id.is_empty() {
             let error_code = ErrorCode::InvalidGroupId.number();
@@ -219,7 +219,7 @@ impl Core {
         self.answer_after(id, Answer::Message(Response::LeaveGroup(response)));
     }
 
-    fn commit(&mut self, (id, version): (RequestId, i16), request: OffsetCommitRequest, rights: &Rights) {
+    fn commit(&mut self, id: RequestId, version: i16, request: OffsetCommitRequest, rights: &Rights) {
         let now = self.now.monotonic_ms;
         let is_stored = self.stored_group(&request.group_id).is_some();
         let group = self.groups.active.get_mut(&request.group_id);

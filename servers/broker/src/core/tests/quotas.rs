@@ -8,7 +8,7 @@ use crate::wire::codec::Float;
 
 impl Fixture {
     /// Sets a quota, or removes it, and returns the error code.
-    fn set_quota(&mut self, (kind, name): (&str, Option<&str>), key: &str, rate: Option<f64>) -> i16 {
+    fn set_quota(&mut self, kind: &str, name: Option<&str>, key: &str, rate: Option<f64>) -> i16 {
         let entity = vec![QuotaEntity { entity_type: kind.to_owned(), entity_name: name.map(str::to_owned) }];
         let value = Float::new(rate.unwrap_or_default());
         let ops = vec![QuotaOperation { key: key.to_owned(), value, remove: rate.is_none() }];
@@ -21,7 +21,7 @@ impl Fixture {
     }
 
     fn set_rate(&mut self, client: Option<&str>, rate: Option<f64>) {
-        assert_eq!(self.set_quota(("client-id", client), "producer_byte_rate", rate), 0);
+        assert_eq!(self.set_quota("client-id", client, "producer_byte_rate", rate), 0);
     }
 
     /// Produces the bytes of 12 s at 1,000 a second, and returns the throttle time.
@@ -71,10 +71,10 @@ fn a_throttled_producer_is_released_with_its_quota_and_with_the_leader() {
 #[test]
 fn only_quotas_that_are_enforced_are_accepted_and_they_do_not_expire() {
     let mut fixture = Fixture::new();
-    assert_eq!(fixture.set_quota(("user", None), "producer_byte_rate", Some(1.0)), 42);
-    assert_eq!(fixture.set_quota(("client-id", None), "consumer_byte_rate", Some(1.0)), 42);
+    assert_eq!(fixture.set_quota("user", None, "producer_byte_rate", Some(1.0)), 42);
+    assert_eq!(fixture.set_quota("client-id", None, "consumer_byte_rate", Some(1.0)), 42);
     for rate in [0.0, -1.0, 1.5, f64::NAN, f64::INFINITY] {
-        assert_eq!(fixture.set_quota(("client-id", None), "producer_byte_rate", Some(rate)), 42, "{rate}");
+        assert_eq!(fixture.set_quota("client-id", None, "producer_byte_rate", Some(rate)), 42, "{rate}");
     }
     fixture.set_rate(Some("a"), Some(5.0));
     fixture.age(2 * RETENTION_MS);

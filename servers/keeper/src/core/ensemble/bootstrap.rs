@@ -136,7 +136,7 @@ impl Bootstrap {
                 not_member.get_or_insert(other.server);
                 continue;
             };
-            let ensemble = Some(ensemble_of((*id, members)));
+            let ensemble = Some(ensemble_of(*id, members));
             return Step::Begin(Identity { ensemble, has_begun: true, ..self.identity.clone() });
         }
         if !silent.is_empty() {
@@ -177,7 +177,8 @@ impl Bootstrap {
             if known.is_none_or(|known| known.members != members) {
                 return self.persist(Ensemble { id: ClusterId::new(fresh), members });
             }
-        } else if let Some(proposed) = self.introductions[&lowest].ensemble.clone().map(ensemble_of)
+        } else if let Some(proposed) =
+            self.introductions[&lowest].ensemble.clone().map(|(id, members)| ensemble_of(id, members))
             && proposed.members == members
             && known != Some(&proposed)
         {
@@ -254,7 +255,7 @@ pub fn introduce(
     Introduction { server, servers: servers.clone(), node, ensemble, has_begun, members }
 }
 
-fn ensemble_of((id, members): (ClusterId, Vec<(NodeId, String)>)) -> Ensemble {
+fn ensemble_of(id: ClusterId, members: Vec<(NodeId, String)>) -> Ensemble {
     let members = members.into_iter().map(|(node, address)| InitialMember { node, address }).collect();
     Ensemble { id, members }
 }

@@ -54,7 +54,7 @@ impl Situation {
     /// Records what the server has read from its disk.
     pub fn loaded(&mut self, holdings: &Holdings) {
         let state = holdings.state();
-        self.runs(state, (state.applied, &state.members), false);
+        self.runs(state, state.applied, &state.members, false);
         self.phase = Phase::Checking;
         if self.provenance.lineage == Lineage::default() {
             // The earliest rescues have left no time either. Their trace is a zxid with the epoch of an ensemble
@@ -67,7 +67,7 @@ impl Situation {
     }
 
     /// Records the applied state of a running server, and the last entry and the newest members in its log.
-    pub fn runs(&mut self, state: &State, (last, members): (EntryId, &Configuration), has_leader: bool) {
+    pub fn runs(&mut self, state: &State, last: EntryId, members: &Configuration, has_leader: bool) {
         self.phase = Phase::Running;
         self.members.clone_from(members);
         self.has_entries = last.max(state.applied) != EntryId::ZERO;

@@ -29,7 +29,7 @@ impl Owner {
         {
             return;
         }
-        self.discovery.probe(&self.host.peers, self.host.cluster, (&target, server), &self.events);
+        self.discovery.probe(&self.host.peers, self.host.cluster, &target, server, &self.events);
         // Peers are discovered at their new addresses. This server knows only where it listens.
         let is_there = is_wildcard(&listens_at) || target.servers.get(&server) == Some(&listens_at);
         let own = target.change_for(members, server, me).filter(|_| is_there);
@@ -78,10 +78,10 @@ impl Owner {
     /// Shows this server's progress to the peer port, and to the rules of succession.
     pub(super) fn publish_situation(&self) {
         let (replica, keeper) = (self.host.replica(), &self.keeper);
-        let log = (replica.status().last, replica.configuration());
+        let last = replica.status().last;
         // A leader takes seconds to step down after its followers have stopped.
         let is_led = keeper.has_leader() && replica.status().reachable >= replica.configuration().quorum();
-        self.local.update(|situation| situation.runs(keeper.state(), log, is_led));
+        self.local.update(|situation| situation.runs(keeper.state(), last, replica.configuration(), is_led));
         self.local.set_reaches_all(self.reaches_all());
         if let Some(provenance) = self.local.situation().remember_list()
             && let Err(error) = self.store(provenance)
@@ -124,7 +124,8 @@ impl Owner {
         let Some(ensemble) = &self.status.settings.ensemble else { return };
         if !self.reaches_all() || !self.keeper.has_leader() {
             self.locator.probe(
-                (ensemble, self.host.cluster),
+                ensemble,
+                self.host.cluster,
                 &self.host.peers.dialer,
                 &self.host.peers.tasks,
                 &self.events,

@@ -51,7 +51,7 @@ impl Applier {
         let check = if mutant!(ReplayIgnoresOutcomes => self.queue.len() > 8, else false) {
             Check::Matches
         } else if sequencer.is_connected() {
-            self.records.check((now, since), &transaction.executed(), sequencer.has_writes(), outputs)
+            self.records.check(now, since, &transaction.executed(), sequencer.has_writes(), outputs)
         } else {
             Check::Pending
         };

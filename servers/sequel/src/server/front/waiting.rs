@@ -98,7 +98,7 @@ async fn begin_wait(
     for sql in ["SHOW lock_timeout", "SHOW statement_timeout"] {
         frontend::close(&mut out, b'S', NAME);
         frontend::parse(&mut out, NAME, sql, &[]);
-        frontend::bind(&mut out, (NAME, NAME), &[], std::iter::empty(), &[]);
+        frontend::bind(&mut out, NAME, NAME, &[], std::iter::empty(), &[]);
         frontend::execute(&mut out, NAME);
         frontend::close(&mut out, b'P', NAME);
     }

@@ -121,7 +121,7 @@ impl Pipeline {
         capture: Capture,
     ) {
         let values = values.iter().map(|value| value.map(str::as_bytes));
-        frontend::bind(&mut self.out, ("", name), &[], values, results);
+        frontend::bind(&mut self.out, "", name, &[], values, results);
         self.finish(false, capture);
     }
 
@@ -136,7 +136,8 @@ impl Pipeline {
         };
         frontend::bind(
             &mut self.out,
-            ("", name),
+            "",
+            name,
             &statement.formats,
             statement.values.iter().map(Option::as_deref),
             &statement.results,

@@ -15,7 +15,7 @@ fn address(slot: u8) -> String {
 }
 
 /// A loaded server whose log ends in `epoch` with a write at `zxid`. Its ensemble is named by its size.
-fn server(slot: u8, founders: &[u8], listed: &[u8], (epoch, zxid): (u64, i64)) -> (Situation, Holdings) {
+fn server(slot: u8, founders: &[u8], listed: &[u8], epoch: u64, zxid: i64) -> (Situation, Holdings) {
     let node = |slot: u8| NodeId::new(u64::from(slot) << 56);
     let members = founders.iter().map(|&it| InitialMember { node: node(it), address: address(it) }).collect();
     let ensemble = Ensemble { id: ClusterId::new(founders.len() as u64), members };
@@ -47,34 +47,31 @@ fn verdict((mut own, holdings): (Situation, Holdings), other: &Situation) -> Ver
 }
 
 fn successor_of((survivor, holdings): &(Situation, Holdings)) -> Situation {
-    Situation { provenance: survivor.successor(holdings, true, 1), ..server(1, &[1], THREE, (1, 1)).0 }
+    Situation { provenance: survivor.successor(holdings, true, 1), ..server(1, &[1], THREE, 1, 1).0 }
 }
 
 #[test]
 fn a_higher_zxid_of_an_earlier_epoch_does_not_include_a_later_write() {
-    let successor = successor_of(&server(1, THREE, THREE, (2, 9)));
-    assert_eq!(verdict(server(2, THREE, THREE, (1, 5)), &successor), Verdict::Rejoin);
+    let successor = successor_of(&server(1, THREE, THREE, 2, 9));
+    assert_eq!(verdict(server(2, THREE, THREE, 1, 5), &successor), Verdict::Rejoin);
     assert_eq!(
-        verdict(server(2, THREE, THREE, (3, 5)), &successor),
+        verdict(server(2, THREE, THREE, 3, 5), &successor),
         Verdict::Wait(Obstacle::Superseded(address(1)))
     );
 }
 
 #[test]
 fn a_server_keeps_its_data_if_its_list_lacks_the_successor() {
-    let successor = successor_of(&server(1, THREE, THREE, (2, 9)));
+    let successor = successor_of(&server(1, THREE, THREE, 2, 9));
     for listed in [&[2][..], &[2, 3]] {
-        assert_eq!(
-            verdict(server(2, THREE, listed, (1, 5)), &successor),
-            Verdict::Refuse(Obstacle::NeedsList)
-        );
+        assert_eq!(verdict(server(2, THREE, listed, 1, 5), &successor), Verdict::Refuse(Obstacle::NeedsList));
     }
 }
 
 #[test]
 fn a_rescue_that_has_left_no_mark_wins_but_a_standalone_server_does_not() {
-    let old = || server(2, THREE, THREE, (1, (1 << 32) + 1));
-    let (rescued, standalone) = (server(1, &[1], THREE, (1, (1 << 32) + 2)), server(1, &[1], THREE, (1, 2)));
+    let old = || server(2, THREE, THREE, 1, (1 << 32) + 1);
+    let (rescued, standalone) = (server(1, &[1], THREE, 1, (1 << 32) + 2), server(1, &[1], THREE, 1, 2));
     assert_eq!(verdict(old(), &rescued.0), Verdict::Wait(Obstacle::Superseded(address(1))));
     assert_eq!(verdict(rescued, &old().0), Verdict::Serve);
     assert_eq!(verdict(old(), &standalone.0), Verdict::Serve);
@@ -83,7 +80,7 @@ fn a_rescue_that_has_left_no_mark_wins_but_a_standalone_server_does_not() {
 
 #[test]
 fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
-    let running = Situation { phase: Phase::Running, ..server(1, THREE, &[1], (1, 1)).0 };
+    let running = Situation { phase: Phase::Running, ..server(1, THREE, &[1], 1, 1).0 };
     let closed =
         |slots: &[u8]| Survey { closed: slots.iter().copied().map(address).collect(), ..Survey::default() };
     assert!(!running.must_stop(&closed(&[2])));
@@ -93,8 +90,8 @@ fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
 
 #[test]
 fn a_logged_write_counts_although_the_persistent_znodes_are_equal() {
-    let (own, mut holdings) = server(2, THREE, THREE, (1, 5));
-    let successor = successor_of(&server(2, THREE, THREE, (1, 5)));
+    let (own, mut holdings) = server(2, THREE, THREE, 1, 5);
+    let successor = successor_of(&server(2, THREE, THREE, 1, 5));
     let txn = Txn { zxid: 6, session: 1, time_ms: 0, change: Change::Delete { path: "/lock".into() } };
     let id = EntryId::new(holdings.state().applied.epoch, Version::new(2));
     let body = Body::Write(LoggedTxn { txn, origin: Some(Origin { link: 0, ticket: 1 }) }).into();
@@ -114,5 +111,5 @@ fn a_server_that_has_given_up_its_data_founds_no_empty_ensemble() {
     let survey = seeing(&fresh(Provenance::default()));
     let may_found = |provenance| fresh(provenance).may_bootstrap_with(&survey.answers[&address(0)], &survey);
     assert!(may_found(Provenance::default()));
-    assert!(!may_found(server(2, THREE, THREE, (1, 5)).0.rejoining()));
+    assert!(!may_found(server(2, THREE, THREE, 1, 5).0.rejoining()));
 }

@@ -104,7 +104,8 @@ impl Exchange {
         self.parse(sql, &[], Role::Own);
         frontend::bind(
             &mut self.out,
-            (OWN, OWN),
+            OWN,
+            OWN,
             &[],
             values.iter().map(|value| value.map(str::as_bytes)),
             &[],
@@ -149,7 +150,7 @@ impl Exchange {
         let [parse, bind] = roles;
         self.parse(&statement.sql, &statement.types, parse);
         let values = statement.values.iter().map(Option::as_deref);
-        frontend::bind(&mut self.out, (portal, OWN), &statement.formats, values, &statement.results);
+        frontend::bind(&mut self.out, portal, OWN, &statement.formats, values, &statement.results);
         self.pending.push_back(bind);
     }
 
