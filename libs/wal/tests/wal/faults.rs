@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 
-use parking_lot::Mutex;
 use quorumkv_wal::{Batch, FaultHook, Log, Operation, Options, Record, SubmitError};
 
 use crate::common::{entry, epoch, mark, open, sized_entry, small};
@@ -115,11 +114,11 @@ fn opening_makes_the_names_durable_that_a_process_has_left() {
     let operations = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&operations);
     let hook = move |operation, _: &Path| {
-        seen.lock().push(operation);
+        seen.lock().unwrap().push(operation);
         Ok(())
     };
     let log = Log::open(directory.path(), with(Arc::new(hook)), 0).unwrap();
-    assert_eq!(operations.lock().last(), Some(&Operation::SyncDirectory));
+    assert_eq!(operations.lock().unwrap().last(), Some(&Operation::SyncDirectory));
     drop(log);
 }
 
@@ -176,7 +175,7 @@ fn batches_that_wait_behind_a_failure_are_dropped() {
     let hook = move |operation, path: &Path| {
         if operation == Operation::Sync && is_segment(path) {
             at_gate.send(()).unwrap();
-            gate.lock().recv().unwrap();
+            gate.lock().unwrap().recv().unwrap();
             return Err(io::Error::other("no"));
         }
         Ok(())
@@ -457,10 +456,11 @@ impl Order {
 fn a_segment_gets_its_name_after_all_before_is_durable_and_its_records_after_that() {
     for sync in [true, false] {
         let directory = tempfile::tempdir().unwrap();
+        // A standard mutex: its poisoning fails the test if a check panics on a background thread.
         let order = Arc::new(Mutex::new(Order::default()));
         let checker = Arc::clone(&order);
         let hook = move |operation, path: &Path| {
-            checker.lock().check(operation, path);
+            checker.lock().unwrap().check(operation, path);
             Ok(())
         };
         let (mut running, _) = open(directory.path(), Options { sync, ..with(Arc::new(hook)) });
@@ -468,11 +468,11 @@ fn a_segment_gets_its_name_after_all_before_is_durable_and_its_records_after_tha
             running.append((first..first + 20).map(|version| sized_entry(1, version, 270)).collect());
             running.writer.trim(first);
             if sync {
-                let order = order.lock();
+                let order = order.lock().unwrap();
                 assert!(!order.dirty.iter().any(|path| is_segment(path)), "acknowledged but not synced");
             }
         }
-        let order = order.lock();
+        let order = order.lock().unwrap();
         assert!(order.segments_made >= 7 && order.segments_used_again > 0);
     }
 }
