@@ -45,7 +45,7 @@ impl Frame {
         Self::take_within(buffer, MAX_FRAME)
     }
 
-    /// The same for frames of up to `limit` bytes.
+    /// Takes the next complete frame, of up to `limit` bytes, from a buffer.
     ///
     /// # Errors
     ///
@@ -255,7 +255,7 @@ impl Message {
         Self { severity: "ERROR", code: code.to_owned(), message: message.into(), detail: None, hint: None }
     }
 
-    /// The same with a hint.
+    /// Adds a hint to the message.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }

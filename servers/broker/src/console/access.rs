@@ -54,17 +54,17 @@ impl Visitor {
         self.principal.user().map(|user| user.name.as_str())
     }
 
-    /// Whether it may see sizes on disk, as with Kafka's `DescribeLogDirs`.
+    /// Whether the user may see sizes on disk, as with Kafka's `DescribeLogDirs`.
     pub(super) fn may_see_sizes(&self) -> bool {
         self.permits(Operation::Describe, Resource::Cluster)
     }
 
-    /// Whether it may see the settings of a topic.
+    /// Whether the user may see the settings of a topic.
     pub(super) fn may_see_settings(&self, topic: &str) -> bool {
         self.permits(Operation::DescribeConfigs, Resource::Topic(topic))
     }
 
-    /// Whether it may see the records of a topic.
+    /// Whether the user may see the records of a topic.
     pub(super) fn may_read(&self, topic: &str) -> bool {
         self.permits(Operation::Read, Resource::Topic(topic))
     }

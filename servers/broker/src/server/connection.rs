@@ -94,7 +94,7 @@ struct InFlight {
 struct Sender {
     session: Session,
     address: SocketAddr,
-    /// Whether it has a node's certificate.
+    /// Whether the client has a node's certificate.
     is_node: bool,
 }
 

@@ -155,7 +155,7 @@ impl Registration {
         }
     }
 
-    /// The same for a broker with these modes.
+    /// Sets the endpoint's protocol and the TLS flag from the broker's security modes.
     #[must_use]
     pub fn secured(self, security: &Security) -> Self {
         let endpoints = vec![format!("{}://{}:{}", protocol(security), self.host, self.port)];

@@ -112,7 +112,7 @@ pub struct UnsyncedFiles {
 }
 
 impl UnsyncedFiles {
-    /// Makes them durable. Blocks.
+    /// Syncs the files. Blocks.
     ///
     /// # Errors
     /// A sync failed.

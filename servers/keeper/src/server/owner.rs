@@ -113,7 +113,7 @@ struct Connection {
     /// Packets that are held back, and their memory. While there are any, the connection is not read.
     held: VecDeque<Bytes>,
     charge: Option<Charge>,
-    /// Whether it has more replies than its outbox had capacity for.
+    /// Whether the connection has more replies than its outbox had capacity for.
     is_waiting: bool,
 }
 

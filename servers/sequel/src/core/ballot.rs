@@ -44,9 +44,9 @@ pub struct Voter<'a> {
     pub name: &'a str,
     /// The next position to apply.
     pub position: u64,
-    /// Whether it is running.
+    /// Whether the server is running.
     pub runs: bool,
-    /// Whether it serves clients, if it runs.
+    /// Whether the server serves clients, if it runs.
     pub serves: bool,
     /// Whether the request comes from one of its clients, which will receive that server's result.
     pub is_sender: bool,

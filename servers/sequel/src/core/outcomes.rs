@@ -98,7 +98,7 @@ pub(super) fn describe(request: &Request) -> String {
     describe_statement(&texts.collect::<Vec<_>>().join("; "))
 }
 
-/// The same for the text of a write.
+/// Describes SQL text for logs, up to its first literal.
 pub(super) fn describe_statement(sql: &str) -> String {
     let is_literal = |&(at, letter): &(usize, char)| {
         letter == '\'' || (letter == '$' && !sql[at + 1..].starts_with(|next: char| next.is_ascii_digit()))

@@ -6,7 +6,7 @@
 //! 1. The request [`Work::Turn`](super::request::Work::Turn) is ordered like a write.
 //! 2. When the server that sent it has applied everything before it, it [grants](Grant) the turn. The client's
 //!    session executes the statements in a local transaction, and records the writes as a [`Script`].
-//! 3. At `COMMIT`, the session rolls back, and [fills](TurnScript) the turn with the script. Its server executes the
+//! 3. At `COMMIT`, the session rolls back, and *fills* the turn with a [`TurnScript`]. Its server executes the
 //!    script, and proposes to commit only if that reproduces the results which the client has seen.
 //! 4. The [`Decision`] is a write-once znode. Any server may propose to abort, and does so when the holder's
 //!    server is gone. The first proposal wins.

@@ -145,7 +145,7 @@ pub(super) async fn trimmed(session: &Session, root: &str) -> Result<u64, Operat
     Ok(trimmed_with_version(session, root).await?.map_or(0, |(trimmed, _)| trimmed))
 }
 
-/// The same with the version of its znode, if that exists.
+/// The trim position and the version of its znode, if that exists.
 pub(super) async fn trimmed_with_version(
     session: &Session,
     root: &str,

@@ -199,7 +199,7 @@ impl Orderer {
         self.status.borrow().last_turn
     }
 
-    /// Whether it also has a ZooKeeper session.
+    /// Whether this server serves clients and has a ZooKeeper session.
     pub(super) fn is_healthy(&self) -> bool {
         self.is_serving() && self.session.borrow().is_some()
     }

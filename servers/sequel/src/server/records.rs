@@ -52,7 +52,7 @@ impl Reads {
         Ok(self.read_znode(session, &path(root, position), position).await?.map(|data| decode(&data)))
     }
 
-    /// The same for any znode that belongs to this position.
+    /// Reads any znode that belongs to this position.
     pub(super) async fn read_znode(
         &self,
         session: &Session,

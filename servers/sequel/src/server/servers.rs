@@ -22,7 +22,7 @@ pub struct ServerInfo {
     pub position: u64,
     /// The position up to which its database is durable.
     pub durable: u64,
-    /// Whether it serves clients.
+    /// Whether the server serves clients.
     pub serving: bool,
     /// Why it makes no progress.
     pub trouble: Option<String>,
@@ -35,12 +35,12 @@ pub struct ServerInfo {
     /// The hold at which it has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Hold>,
-    /// Whether it commits only writes that have the recorded outcomes. Older versions do not.
+    /// Whether the server commits only writes that have the recorded outcomes. Older versions do not.
     pub verifies_outcomes: bool,
     /// The position of a batch whose outcome on it differs from the recorded one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged: Option<u64>,
-    /// Whether it can apply transactions that clients hold open. Older versions cannot.
+    /// Whether the server can apply transactions that clients hold open. Older versions cannot.
     pub knows_turns: bool,
     /// The [`FEATURE_LEVEL`] of its version.
     pub feature_level: u32,

@@ -81,7 +81,7 @@ impl Verb {
     }
 }
 
-/// Whether it is a `COPY … FROM STDIN`.
+/// Whether the statement is a `COPY … FROM STDIN`.
 pub(super) fn copies_in(tokens: &Tokens<'_>) -> bool {
     tokens.is(0, "copy")
         && tokens.is_name(1)

@@ -110,7 +110,7 @@ pub fn bypasses_read_only(tokens: &Tokens<'_>) -> bool {
                 .any(|at| tokens.text(at).to_ascii_lowercase().contains("transaction_read_only"))
 }
 
-/// Whether it is an `EXPLAIN ANALYZE` that makes a table.
+/// Whether the statement is an `EXPLAIN ANALYZE` that creates a table.
 fn explains_definition(tokens: &Tokens<'_>) -> bool {
     tokens.is(0, "explain")
         && tokens.have(&["analyse", "analyze"])

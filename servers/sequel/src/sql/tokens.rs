@@ -68,7 +68,7 @@ impl<'a> Tokens<'a> {
         self.kind(at) == TokenKind::Ident && self.text(at).eq_ignore_ascii_case(word)
     }
 
-    /// Whether it is one of these.
+    /// Whether the token is one of these keywords or names.
     #[must_use]
     pub fn is_one_of(&self, at: usize, keywords: &[&str]) -> bool {
         keywords.iter().any(|word| self.is(at, word))

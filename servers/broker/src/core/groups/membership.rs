@@ -31,7 +31,7 @@ pub struct GroupMember {
     pub client: String,
     /// The client's address.
     pub host: String,
-    /// Whether it has computed the assignment.
+    /// Whether the member has computed the assignment.
     pub is_leader: bool,
     /// Its topics with their partitions; `None` unless it has a consumer's assignment.
     pub assignment: Option<Vec<(String, Vec<i32>)>>,

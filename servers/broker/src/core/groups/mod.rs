@@ -130,7 +130,7 @@ impl Core {
         self.group_bytes() - known.map_or(0, Member::bytes) + more <= MAX_GROUP_BYTES
     }
 
-    /// Whether it stays within the limit if this assignment replaces the current one.
+    /// Whether the memory of all groups stays within its limit if this assignment replaces the current one.
     fn assignment_fits(&self, request: &SyncGroupRequest) -> bool {
         let members =
             self.groups.active.get(&request.group_id).into_iter().flat_map(|it| it.members.values());

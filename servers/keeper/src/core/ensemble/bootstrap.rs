@@ -30,7 +30,7 @@ pub struct Introduction {
     pub node: NodeId,
     /// The ensemble that it has stored: the cluster id, and the initial members with their addresses.
     pub ensemble: Option<(ClusterId, Vec<(NodeId, String)>)>,
-    /// Whether it participates in that ensemble.
+    /// Whether the server participates in that ensemble.
     pub has_begun: bool,
     /// The current members and their addresses, as far as this server knows. Empty during recovery.
     pub members: Vec<(NodeId, String)>,

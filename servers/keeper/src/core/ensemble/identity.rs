@@ -20,10 +20,10 @@ pub struct Identity {
     /// The ensemble, once this server has learned of one.
     #[serde(default)]
     pub ensemble: Option<Ensemble>,
-    /// Whether it participates in the ensemble. From then on, the log determines the members.
+    /// Whether the server participates in the ensemble. From then on, the log determines the members.
     #[serde(default)]
     pub has_begun: bool,
-    /// Whether it may have voted with others since, in which case its log must exist.
+    /// Whether the server may have voted with others since, in which case its log must exist.
     #[serde(default)]
     pub has_log: bool,
 }

@@ -26,12 +26,12 @@ pub(crate) enum Phase {
 pub struct ServerStatus {
     pub(super) phase: Phase,
     pub(super) lineage: Lineage,
-    /// Whether it is known to hold no entry.
+    /// Whether the server is known to hold no entry.
     pub(super) is_empty: bool,
     pub(super) has_leader: bool,
     pub(super) is_sole_voter: bool,
     pub(crate) is_candidate: bool,
-    /// Whether it was removed or rescued, and so never votes again.
+    /// Whether the server was removed or rescued, and so never votes again.
     pub(super) is_retired: bool,
     /// The ensemble that it refuses to give way to.
     pub(super) rival: Option<ClusterId>,
@@ -42,7 +42,7 @@ pub struct ServerStatus {
 pub struct Answer {
     /// Who the server is.
     pub introduction: Introduction,
-    /// What it holds. The default stands for a release that does not say.
+    /// The server's phase and data. The default stands for a release that does not say.
     pub status: ServerStatus,
 }
 

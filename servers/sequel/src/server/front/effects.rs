@@ -37,7 +37,7 @@ impl Group {
         self.hides_write.is_none() && self.executed.iter().any(|bound| bound.statement.accesses_tables())
     }
 
-    /// The same for the current ones. A migration need not wait for them after each of its steps.
+    /// Whether the group's route needs a current catalog. A migration need not wait for one after each step.
     pub(super) fn needs_catalog(&self) -> bool {
         self.executed.iter().any(|bound| bound.statement.accesses_tables() && bound.statement.needs_catalog)
     }

@@ -39,7 +39,7 @@ pub(super) struct Group {
     /// The statements that are executed, in order.
     pub(super) executed: Vec<Bound>,
     pub(super) end: End,
-    /// Whether it is a `Query`.
+    /// Whether the group is a `Query`.
     pub(super) simple: bool,
     /// The statements that the database prepares when it receives the group.
     pub(super) pending_parses: Vec<PendingParse>,
@@ -60,12 +60,12 @@ pub(super) struct Group {
     pub(super) after: Vec<Bound>,
     /// The statements that the client wants described, in order.
     pub(super) described: Vec<Option<Arc<Prepared>>>,
-    /// Whether it calls a function that hides its write from a read-only transaction, once that is known.
+    /// Whether the group calls a function that hides its write from a read-only transaction, once that is known.
     pub(super) hides_write: Option<bool>,
     pub(super) route: Route,
     /// The statement of its last `Bind`, which a later group may execute.
     pub(super) last_bound: Option<Arc<Prepared>>,
-    /// Whether it has passed a read barrier.
+    /// Whether the group has passed a read barrier.
     pub(super) is_synced: bool,
     /// Whether the session has fetched the current catalog for it.
     pub(super) has_catalog: bool,
@@ -209,7 +209,7 @@ impl Group {
         })
     }
 
-    /// Whether it can be ordered: it writes, and ends each transaction that it begins.
+    /// Whether the group can be ordered: it writes, and ends each transaction that it begins.
     pub(super) fn is_orderable(&self) -> bool {
         let kinds = || self.executed.iter().map(|bound| &bound.statement.kind);
         let writes = self.hides_write == Some(true) || kinds().any(|kind| matches!(kind, Kind::Write));
@@ -241,23 +241,23 @@ impl Group {
         is_open.then(interactive_write)
     }
 
-    /// Whether it rolls back a transaction.
+    /// Whether the group rolls back a transaction.
     pub(super) fn rolls_back(&self) -> bool {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Rollback))
     }
 
-    /// Whether it depends on the database's state. Even a `Parse` needs all its tables to exist.
+    /// Whether the group depends on the database's state. Even a `Parse` needs all its tables to exist.
     pub(super) fn depends_on_state(&self) -> bool {
         let is_for_session = |bound: &Bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         !self.executed.iter().all(is_for_session) || self.frames.iter().any(|frame| frame.tag() == b'P')
     }
 
-    /// Whether it begins a transaction.
+    /// Whether the group begins a transaction.
     pub(super) fn begins(&self) -> bool {
         self.executed.iter().any(|bound| matches!(bound.statement.kind, Kind::Begin))
     }
 
-    /// Whether it is read-only, given the session's default `default`.
+    /// Whether the group is read-only, given the session's default `default`.
     pub(super) fn read_only(&self, default: bool) -> bool {
         let wishes = self.executed.iter().filter_map(|bound| bound.statement.access_mode);
         wishes.last().map_or(default, |access_mode| access_mode.read_only)

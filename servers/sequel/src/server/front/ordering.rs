@@ -167,7 +167,7 @@ impl Session {
         Ok((statements, effects))
     }
 
-    /// The same for one statement.
+    /// Checks one statement, and returns it with its side effects.
     pub(super) fn check_statement(
         &mut self,
         bound: &Bound,

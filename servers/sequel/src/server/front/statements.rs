@@ -90,7 +90,7 @@ pub(super) struct Statements {
     prepared: HashMap<String, (Arc<Prepared>, bool)>,
     /// Each with whether it was executed.
     portals: HashMap<String, (Bound, bool)>,
-    /// Those of `PREPARE`.
+    /// The statements that `PREPARE` has defined.
     templates: HashMap<String, Template>,
     /// Whether the client's transactions are read-only.
     pub(super) read_only: bool,

@@ -12,7 +12,7 @@ use crate::wire::Message;
 /// never succeed in a busy cluster.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// The same for a `SKIP LOCKED` that has to fail, which its client does not expect.
+/// How long one turn may delay a `SKIP LOCKED` that has to fail, which its client does not expect.
 const PATIENCE_BEFORE_ERROR: Duration = Duration::from_secs(1);
 
 /// The wait of one statement.

@@ -52,7 +52,7 @@ impl Address {
         })
     }
 
-    /// The same with another password.
+    /// This address with another password.
     #[must_use]
     pub fn with_password(self, password: &Secret) -> Self {
         Self { password: Some(password.expose().into()), ..self }

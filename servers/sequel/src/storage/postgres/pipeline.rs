@@ -112,7 +112,7 @@ impl Pipeline {
         self.execute_in(if text.is_some() { "" } else { name }, values, &[1], capture);
     }
 
-    /// The same with a choice of formats for the rows.
+    /// Executes a prepared statement with these result formats.
     pub(super) fn execute_in(
         &mut self,
         name: &str,

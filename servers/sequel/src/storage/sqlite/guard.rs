@@ -91,7 +91,7 @@ pub(super) struct Guard {
 pub(super) struct Reason(Arc<Mutex<Option<Message>>>);
 
 impl Reason {
-    /// Stores it for the error that follows.
+    /// Stores the first message for the error that follows.
     pub(super) fn keep_first(&self, message: Message) {
         self.0.lock().get_or_insert(message);
     }

@@ -42,7 +42,7 @@ impl Type {
 }
 
 impl Parameters {
-    /// Those of a statement, of which the client has named some types.
+    /// The parameters of a statement, of which the client has named some types.
     ///
     /// # Errors
     /// A parameter has a name and no number.

@@ -23,7 +23,7 @@ use crate::wire::Message;
 /// The number of rows that are sampled to infer the types of undeclared columns.
 const LOOKAHEAD_ROWS: usize = 100;
 
-/// The same in bytes.
+/// The limit on the bytes of the sampled rows.
 const AHEAD_BYTES: usize = 1 << 20;
 
 /// The budget of a trial run that infers column types, in thousands of SQLite instructions.

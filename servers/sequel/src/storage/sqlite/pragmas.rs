@@ -39,7 +39,7 @@ impl Pragmas {
         self.is_on(DEFER_FOREIGN_KEYS)
     }
 
-    /// Those among the settings of a request.
+    /// The pragmas among the settings of a request.
     pub(super) fn of(settings: &[(String, String)]) -> Self {
         let setting = settings.iter().find(|(name, _)| name == PRAGMAS);
         setting.map(|(_, text)| Self::decode(text)).unwrap_or_default()

@@ -26,7 +26,7 @@ const UNNAMED_CURSOR: &[u8] = b"<unnamed portal ";
 pub(super) enum Role {
     /// They are forwarded.
     Client,
-    /// The same, unless the `Parse` is injected.
+    /// Responses are forwarded, unless the `Parse` is injected.
     Parse(PendingParse),
     /// They describe this statement to the client.
     Description(Option<Arc<Prepared>>),
@@ -36,7 +36,7 @@ pub(super) enum Role {
     Result,
     /// Only notices are forwarded.
     Own,
-    /// The same, and its rows are kept.
+    /// Only notices are forwarded, and the rows are kept.
     Value(Value),
     /// Nothing is forwarded.
     Quiet,
@@ -98,7 +98,7 @@ impl Exchange {
         self.query(sql, &[], Role::Own);
     }
 
-    /// The same with values in text form.
+    /// Adds a statement of sequeld's own, with parameters in text form.
     pub(super) fn query(&mut self, sql: &str, values: &[Option<&str>], role: Role) {
         self.close(b'P', OWN);
         self.parse(sql, &[], Role::Own);

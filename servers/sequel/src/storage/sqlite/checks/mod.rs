@@ -29,7 +29,7 @@ pub(super) struct Usage {
     counters: BTreeSet<(&'static str, Option<String>)>,
     /// The tables whose rows it changes or indexes.
     tables: BTreeSet<String>,
-    /// Those into which it inserts.
+    /// The tables into which the statement inserts.
     targets: BTreeSet<String>,
 }
 
