@@ -8,10 +8,10 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use ahash::RandomState;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::RwLock;
 use quorumkv_mutants::mutant;
 
 use crate::context::Context;
@@ -31,6 +31,7 @@ use crate::table::Table;
 pub struct Database {
     context: Arc<Context>,
     layout: RwLock<Arc<Layout>>,
+    /// A standard mutex, whose poisoning keeps a change that panicked halfway out of the next checkpoint.
     writer: Mutex<Writer>,
 }
 
