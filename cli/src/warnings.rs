@@ -5,7 +5,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The maximum number of warnings that are collected. Later ones are dropped; no command has so many
 /// different ones.
@@ -16,7 +16,7 @@ static COLLECTED: Mutex<Option<Vec<String>>> = Mutex::new(None);
 
 /// Reports a non-fatal problem.
 pub(crate) fn warn(message: &str) {
-    match collected().as_mut() {
+    match COLLECTED.lock().as_mut() {
         Some(warnings) if warnings.len() < MAX_COLLECTED => warnings.push(message.to_owned()),
         Some(_) => {}
         None => {
@@ -30,14 +30,10 @@ pub(crate) fn warn(message: &str) {
 
 /// Collects all further warnings for [`take`].
 pub(crate) fn collect() {
-    *collected() = Some(Vec::new());
+    *COLLECTED.lock() = Some(Vec::new());
 }
 
 /// The warnings that were collected so far.
 pub(crate) fn take() -> Vec<String> {
-    collected().as_mut().map(std::mem::take).unwrap_or_default()
-}
-
-fn collected() -> MutexGuard<'static, Option<Vec<String>>> {
-    COLLECTED.lock()
+    COLLECTED.lock().as_mut().map(std::mem::take).unwrap_or_default()
 }

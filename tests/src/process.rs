@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Error, Result, anyhow};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 use wait::{WAIT_TIMEOUT, wait_until};
@@ -57,7 +57,7 @@ impl Process {
 
     pub(crate) fn spawn(&self, command: &mut Command) -> Result<()> {
         self.check_stopped()?;
-        *self.child() = Some(command.spawn().with_context(|| format!("cannot spawn {}", self.name))?);
+        *self.child.lock() = Some(command.spawn().with_context(|| format!("cannot spawn {}", self.name))?);
         Ok(())
     }
 
@@ -69,16 +69,16 @@ impl Process {
 
     /// Takes stdout and stderr, if the command has piped both.
     pub(crate) fn take_pipes(&self) -> Option<(ChildStdout, ChildStderr)> {
-        self.child().as_mut().and_then(|child| child.stdout.take().zip(child.stderr.take()))
+        self.child.lock().as_mut().and_then(|child| child.stdout.take().zip(child.stderr.take()))
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.child().as_mut().map(Child::try_wait), Some(Ok(None)))
+        matches!(self.child.lock().as_mut().map(Child::try_wait), Some(Ok(None)))
     }
 
     pub(crate) fn pid(&self) -> Result<u32> {
         self.check_not_exited()?;
-        self.child().as_ref().map(Child::id).ok_or_else(|| self.not_running())
+        self.child.lock().as_ref().map(Child::id).ok_or_else(|| self.not_running())
     }
 
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
@@ -87,7 +87,7 @@ impl Process {
     }
 
     fn signal_if_running(&self, signal: Signal) -> Result<bool> {
-        let mut child = self.child();
+        let mut child = self.child.lock();
         let Some(child) = child.as_mut() else { return Ok(false) };
         // The child is reaped only under this lock, so its id cannot be reused before the signal is sent.
         let is_running = matches!(child.try_wait(), Ok(None));
@@ -105,7 +105,7 @@ impl Process {
     }
 
     pub(crate) fn kill_if_running(&self) {
-        if let Some(mut child) = self.child().take() {
+        if let Some(mut child) = self.child.lock().take() {
             // An error means that it has already exited.
             let _ = child.kill();
             let _ = child.wait();
@@ -115,7 +115,7 @@ impl Process {
     /// Sends SIGTERM and blocks until the child has exited.
     pub(crate) fn stop_blocking(&self) -> Result<ExitStatus> {
         self.signal_if_running(Signal::TERM)?;
-        let mut child = self.child().take().ok_or_else(|| self.not_running())?;
+        let mut child = self.child.lock().take().ok_or_else(|| self.not_running())?;
         Ok(child.wait()?)
     }
 
@@ -132,7 +132,7 @@ impl Process {
     }
 
     fn take_exit_status(&self) -> Result<ExitStatus> {
-        let mut child = self.child();
+        let mut child = self.child.lock();
         let status = child.as_mut().ok_or_else(|| self.not_running())?.try_wait()?;
         let status = status.ok_or_else(|| self.still_running())?;
         *child = None;
@@ -145,12 +145,12 @@ impl Process {
 
     pub(crate) fn check_stopped(&self) -> Result<()> {
         self.check_not_exited()?;
-        if self.child().is_some() { Err(self.still_running()) } else { Ok(()) }
+        if self.child.lock().is_some() { Err(self.still_running()) } else { Ok(()) }
     }
 
     /// Fails if the child has exited unexpectedly.
     pub(crate) fn check_not_exited(&self) -> io::Result<()> {
-        let Some(status) = self.child().as_mut().map(Child::try_wait).transpose()?.flatten() else {
+        let Some(status) = self.child.lock().as_mut().map(Child::try_wait).transpose()?.flatten() else {
             return Ok(());
         };
         let (name, log) = (&self.name, self.log_tail());
@@ -180,10 +180,6 @@ impl Process {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(TAIL)..].join("\n")
-    }
-
-    fn child(&self) -> MutexGuard<'_, Option<Child>> {
-        self.child.lock()
     }
 
     fn not_running(&self) -> Error {

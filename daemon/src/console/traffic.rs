@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -31,7 +31,7 @@ pub(super) struct TrafficLog(Mutex<VecDeque<Sample>>);
 
 impl TrafficLog {
     pub(super) fn samples(&self) -> Vec<Sample> {
-        self.lock().iter().copied().collect()
+        self.0.lock().iter().copied().collect()
     }
 
     /// Takes samples, and never returns.
@@ -57,16 +57,12 @@ impl TrafficLog {
                 read_us: reads.p99_us(),
                 write_us: writes.p99_us(),
             };
-            let mut samples = self.lock();
+            let mut samples = self.0.lock();
             // A paused process has missed some seconds.
             (1..seconds).take(SAMPLES).for_each(|_| samples.push_front(Sample::default()));
             samples.push_front(sample);
             samples.truncate(SAMPLES);
             (then, committed, counts) = (now, new_committed, new_counts);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Sample>> {
-        self.0.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::registry::{Registry, RegistryError};
@@ -70,7 +70,7 @@ impl Epochs {
         above: u64,
         within: Duration,
     ) -> Result<u64, AllocateEpochError> {
-        if let Some(spare) = self.known().spare.take().filter(|spare| *spare > above) {
+        if let Some(spare) = self.known.lock().spare.take().filter(|spare| *spare > above) {
             return Ok(spare);
         }
         registry
@@ -88,7 +88,7 @@ impl Epochs {
         above: u64,
     ) -> Result<Result<u64, AllocateEpochError>, OperationError> {
         loop {
-            let seen = self.known().seen;
+            let seen = self.known.lock().seen;
             let last = seen.map_or(0, |counter| counter.last).max(above);
             let Some(next) = last.checked_add(1) else { return Ok(Err(AllocateEpochError::Exhausted(last))) };
             let text = next.to_string();
@@ -102,12 +102,12 @@ impl Epochs {
             let (is_ours, found) = tokio::join!(write, self.look(session));
             if is_ours? {
                 let version = seen.map_or(0, |counter| counter.version.wrapping_add(1));
-                self.known().seen = Some(Counter { last: next, version });
+                self.known.lock().seen = Some(Counter { last: next, version });
                 return Ok(Ok(next));
             }
             match found? {
                 Found::Nothing if session.create(&self.path, text.as_bytes()).await? => {
-                    self.known().seen = Some(Counter { last: next, version: 0 });
+                    self.known.lock().seen = Some(Counter { last: next, version: 0 });
                     return Ok(Ok(next));
                 }
                 Found::Nothing | Found::Counter => {}
@@ -126,11 +126,11 @@ impl Epochs {
 
     async fn look(&self, session: &Session) -> Result<Found, OperationError> {
         let Some((data, version)) = session.read(&self.path).await? else {
-            self.known().seen = None;
+            self.known.lock().seen = None;
             return Ok(Found::Nothing);
         };
         let last = parse_epoch(&data);
-        self.known().seen = last.map(|last| Counter { last, version });
+        self.known.lock().seen = last.map(|last| Counter { last, version });
         Ok(match last {
             Some(_) => Found::Counter,
             None => Found::Malformed(String::from_utf8_lossy(&data).into_owned()),
@@ -142,16 +142,12 @@ impl Epochs {
     pub(super) async fn allocate_spare(&self, session: &Session) {
         // An error will occur again when an epoch is allocated, and is reported then.
         if let Ok(Ok(epoch)) = self.count(session, 0).await {
-            self.known().spare = Some(epoch);
+            self.known.lock().spare = Some(epoch);
         }
     }
 
     pub(super) fn forget_spare(&self) {
-        self.known().spare = None;
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
+        self.known.lock().spare = None;
     }
 }
 

@@ -1,8 +1,9 @@
 //! Drives one stream of the hub, for a native connection or for a stream of etcd's API.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::watch::{WatchFilter, WatchId};
 use quorumkv_state::HistoryError;

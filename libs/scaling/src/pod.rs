@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Membership, Status};
@@ -77,7 +77,7 @@ impl Pod {
     /// Records the status and the newest configuration of the server's replica.
     pub fn report(&self, status: &Status, configuration: &Configuration) {
         let Status { membership, reachable, .. } = *status;
-        let mut observations = self.observations();
+        let mut observations = self.0.observations.lock();
         observations.standing =
             Standing { membership, voters: configuration.voters.len(), reachable, ..observations.standing };
         if observations.configuration.0 != configuration.id {
@@ -87,20 +87,20 @@ impl Pod {
 
     /// Records [`Standing::needs_successor`].
     pub fn set_needs_successor(&self, needs_successor: bool) {
-        self.observations().standing.needs_successor = needs_successor;
+        self.0.observations.lock().standing.needs_successor = needs_successor;
     }
 
     /// Whether the server should hand its leadership over, because nothing else delays its stop.
     #[must_use]
     pub fn awaits_successor(&self) -> bool {
-        self.observations().delay == Some(Delay::Successor)
+        self.0.observations.lock().delay == Some(Delay::Successor)
     }
 
     /// The answer to a readiness probe while the server has no vote. Rolling updates and disruption budgets
     /// count on the votes of ready pods.
     #[must_use]
     pub fn unreadiness(&self) -> Option<Readiness> {
-        let is_voter = self.observations().standing.membership == Membership::Voter;
+        let is_voter = self.0.observations.lock().standing.membership == Membership::Voter;
         (!is_voter).then(|| Readiness::NotReady("this server is not a voter".to_owned()))
     }
 
@@ -110,7 +110,7 @@ impl Pod {
     #[must_use]
     pub fn replicas(&self) -> Option<u8> {
         self.0.demand.notify_one();
-        let observations = self.observations();
+        let observations = self.0.observations.lock();
         let (replicas, requested) = observations.replicas?;
         let is_current = requested >= observations.configuration.1 && requested.elapsed() <= MAX_AGE;
         (is_current && replicas > 0).then_some(replicas)
@@ -143,7 +143,8 @@ impl Pod {
             self.0.demand.notified().await;
             let requested = Instant::now();
             let fetched = fetch_replicas(self.name()).await;
-            self.observations().replicas = fetched.as_ref().ok().map(|&replicas| (replicas, requested));
+            self.0.observations.lock().replicas =
+                fetched.as_ref().ok().map(|&replicas| (replicas, requested));
             let outcome = fetched.map_err(|error| error.to_string());
             if logged.as_ref() != Some(&outcome) {
                 match &outcome {
@@ -160,7 +161,7 @@ impl Pod {
     /// has to keep serving meanwhile. The pod's grace period is the only limit.
     pub async fn before_stop(&self) {
         let (signalled, mut replicas) = (Instant::now(), None);
-        while self.observations().standing.membership != Membership::Outsider {
+        while self.0.observations.lock().standing.membership != Membership::Outsider {
             match fetch_replicas(self.name()).await {
                 Ok(fetched) => replicas = Some(fetched),
                 Err(error @ (ApiError::Refused(_) | ApiError::NoAddress)) => {
@@ -183,7 +184,7 @@ impl Pod {
     }
 
     fn delays_stop(&self, replicas: Option<u8>) -> bool {
-        let mut observations = self.observations();
+        let mut observations = self.0.observations.lock();
         let Some(delay) = observations.standing.delay(self.name().ordinal(), replicas) else { return false };
         if observations.delay.replace(delay) != Some(delay) {
             tracing::info!("delaying the stop: {delay}");
@@ -211,9 +212,5 @@ impl Pod {
             tracing::info!("set the data of a removed member aside; starting with a new identity");
         }
         Ok(())
-    }
-
-    fn observations(&self) -> MutexGuard<'_, Observations> {
-        self.0.observations.lock()
     }
 }

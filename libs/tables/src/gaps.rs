@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// The number of gaps that are kept. Each commit checks them all.
 const MAX_GAPS: usize = 256;
@@ -17,11 +17,11 @@ pub(crate) struct Gaps(Mutex<Vec<Gap>>);
 
 impl Gaps {
     pub(crate) fn all(&self) -> Vec<Gap> {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     pub(crate) fn around(&self, key: &[u8]) -> Option<Gap> {
-        self.lock().iter().find(|gap| *gap.start <= *key && *key < *gap.end).cloned()
+        self.0.lock().iter().find(|gap| *gap.start <= *key && *key < *gap.end).cloned()
     }
 
     /// Adds a gap, and joins it with those that it touches.
@@ -29,7 +29,7 @@ impl Gaps {
         if gap.is_empty() {
             return;
         }
-        let (mut gaps, added) = (self.lock(), gap.clone());
+        let (mut gaps, added) = (self.0.lock(), gap.clone());
         for other in gaps.extract_if(.., |other| other.start <= added.end && added.start <= other.end) {
             gap = gap.start.min(other.start)..gap.end.max(other.end);
         }
@@ -37,9 +37,5 @@ impl Gaps {
             gaps.remove(0);
         }
         gaps.push(gap);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Gap>> {
-        self.0.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_history::transactional::{Batch, Call, Event, History, Period, Reply, Request, Watch};
 
 pub(crate) struct Recorder {
@@ -29,7 +29,7 @@ impl Recorder {
         response: impl Future<Output = Reply>,
     ) -> Reply {
         let index = {
-            let requests = &mut self.history().requests;
+            let requests = &mut self.history.lock().requests;
             requests.push(Request {
                 client,
                 called: self.now(),
@@ -40,25 +40,26 @@ impl Recorder {
             requests.len() - 1
         };
         let reply = response.await;
-        let request = &mut self.history().requests[index];
+        let request = &mut self.history.lock().requests[index];
         (request.returned, request.reply) = ((reply != Reply::Unknown).then(|| self.now()), reply.clone());
         reply
     }
 
     /// Records a watch, and returns its index.
     pub(crate) fn watch(&self, watch: Watch) -> usize {
-        let watches = &mut self.history().watches;
+        let watches = &mut self.history.lock().watches;
         watches.push(watch);
         watches.len() - 1
     }
 
     pub(crate) fn deliver(&self, watch: usize, events: Vec<Event>, upto: u64) {
-        self.history().watches[watch].batches.push(Batch { received: self.now(), events, upto });
+        self.history.lock().watches[watch].batches.push(Batch { received: self.now(), events, upto });
     }
 
     /// Whether the newest watch of a client has reached a version.
     pub(crate) fn has_watched(&self, client: u32, version: u64) -> bool {
-        self.history()
+        self.history
+            .lock()
             .watches
             .iter()
             .rfind(|watch| watch.client == client)
@@ -67,7 +68,7 @@ impl Recorder {
 
     /// Records a healthy period, which may continue the last one.
     pub(crate) fn healthy(&self, period: Period) {
-        let periods = &mut self.history().healthy;
+        let periods = &mut self.history.lock().healthy;
         match periods.last_mut() {
             Some(last) if last.to == period.from => last.to = period.to,
             _ => periods.push(period),
@@ -77,17 +78,12 @@ impl Recorder {
     /// The history, without what watches have delivered after the version of the final read. A transaction with
     /// an unknown outcome may still take effect then, and no read would tell.
     pub(crate) fn take(&self, horizon: u64) -> History {
-        let mut history = std::mem::take(&mut *self.history());
+        let mut history = std::mem::take(&mut *self.history.lock());
         history.watches.retain(|watch| watch.after <= horizon);
         for batch in history.watches.iter_mut().flat_map(|watch| &mut watch.batches) {
             batch.events.retain(|event| event.version <= horizon);
             batch.upto = batch.upto.min(horizon);
         }
         history
-    }
-
-    fn history(&self) -> MutexGuard<'_, History> {
-        // Nothing panics while the lock is held.
-        self.history.lock()
     }
 }

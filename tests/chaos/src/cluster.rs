@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_client::{Client, Members, NodeId, NodeRole, NodeStatus};
 use rustix::process::Signal;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -144,7 +144,7 @@ impl Cluster {
     /// The leader of the highest epoch, according to the latest statuses.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let slots = self.slots();
+        let slots = self.slots.lock();
         let leads = |(number, slot): (usize, &Slot)| {
             let status = slot.status.as_ref().filter(|status| status.role == NodeRole::Leader)?;
             Some((status.epoch, number))
@@ -177,7 +177,7 @@ impl Cluster {
     /// Gives a fault control of a node's process, unless another fault has it or the node is not a member.
     #[must_use]
     pub fn claim(self: &Arc<Self>, number: usize) -> Option<Claim> {
-        let slot = &mut self.slots()[number];
+        let slot = &mut self.slots.lock()[number];
         if slot.claimed {
             return None;
         }
@@ -206,20 +206,20 @@ impl Cluster {
 
     /// Records that a fault is about to remove a node, which may then exit for that reason.
     pub fn mark_removed(&self, number: usize) {
-        self.slots()[number].done.removal_expected = true;
+        self.slots.lock()[number].done.removal_expected = true;
     }
 
     /// Records that a log segment of a node is about to be corrupted: the node may discard its identity, and
     /// cite that segment.
     pub fn damage(&self, number: usize, segment: &str) {
-        self.slots()[number].may_be_another = true;
+        self.slots.lock()[number].may_be_another = true;
         let mut flipped = self.flipped.lock();
         flipped.push((number, segment.to_owned()));
     }
 
     /// Records that the damage at a node is repaired: the node no longer has a reason to change its identity.
     pub fn is_whole(&self, number: usize) {
-        self.slots()[number].may_be_another = false;
+        self.slots.lock()[number].may_be_another = false;
     }
 
     /// The segments of a node that were ever corrupted.
@@ -247,7 +247,7 @@ impl Cluster {
                 self.record_exit(number, status, false);
             }
             let due = {
-                let slots = self.slots();
+                let slots = self.slots.lock();
                 slots[number].desired == DesiredState::Up && slots[number].start_at <= Instant::now()
             };
             if due {
@@ -260,7 +260,7 @@ impl Cluster {
     /// Checks whether the exit of a process was expected.
     fn record_exit(&self, number: usize, status: ExitStatus, killed: bool) {
         let done = {
-            let slot = &mut self.slots()[number];
+            let slot = &mut self.slots.lock()[number];
             slot.start_at = Instant::now() + RESTART;
             let done = InjectedFaults { killed, troubled: self.node(number).had_disk_errors(), ..slot.done };
             // The next process has received no signal.
@@ -299,7 +299,7 @@ impl Cluster {
             if node.is_running() {
                 requests.spawn(async move { (number, observer.status(&endpoint).await.ok()) });
             } else {
-                self.slots()[number].status = None;
+                self.slots.lock()[number].status = None;
             }
         }
         while let Some(answer) = requests.join_next().await {
@@ -307,13 +307,13 @@ impl Cluster {
             if let Some(status) = &status {
                 self.record_identity(number, status.node);
             }
-            self.slots()[number].status = status;
+            self.slots.lock()[number].status = status;
         }
     }
 
     /// A node that discards its identity needs a reason, since it also discards its promises.
     fn record_identity(&self, number: usize, identity: NodeId) {
-        let slot = &mut self.slots()[number];
+        let slot = &mut self.slots.lock()[number];
         if slot.identity == Some(identity) {
             return;
         }
@@ -326,12 +326,8 @@ impl Cluster {
     }
 
     fn with(&self, holds: impl Fn(&Slot) -> bool) -> Vec<usize> {
-        let slots = self.slots();
+        let slots = self.slots.lock();
         slots.iter().enumerate().filter(|(_, slot)| holds(slot)).map(|(number, _)| number).collect()
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Vec<Slot>> {
-        self.slots.lock()
     }
 }
 
@@ -351,7 +347,7 @@ impl Claim {
 
     /// Sets the desired state of the node. This has no immediate effect on its process.
     pub fn set_desired(&self, desired: DesiredState) {
-        self.cluster.slots()[self.number].desired = desired;
+        self.cluster.slots.lock()[self.number].desired = desired;
     }
 
     /// Kills the node, which stays down until its desired state is up again. Returns whether it was running.
@@ -379,11 +375,11 @@ impl Claim {
         let node = self.node();
         let terminated_early = !node.logged_since_start().contains(STARTS);
         {
-            let done = &mut self.cluster.slots()[self.number].done;
+            let done = &mut self.cluster.slots.lock()[self.number].done;
             (done.terminated, done.terminated_early) = (true, terminated_early);
         }
         if node.signal(Signal::TERM).is_err() {
-            let done = &mut self.cluster.slots()[self.number].done;
+            let done = &mut self.cluster.slots.lock()[self.number].done;
             (done.terminated, done.terminated_early) = (false, false);
             return Ok(false);
         }
@@ -416,7 +412,7 @@ impl Claim {
     /// Records that the node's disk was wiped: it gets a new identity, and earlier faults no longer apply.
     pub fn reset_identity(&self) {
         self.node().disk().clear();
-        let slot = &mut self.cluster.slots()[self.number];
+        let slot = &mut self.cluster.slots.lock()[self.number];
         (slot.may_be_another, slot.done) = (true, InjectedFaults::default());
     }
 
@@ -435,7 +431,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let slot = &mut self.cluster.slots()[self.number];
+        let slot = &mut self.cluster.slots.lock()[self.number];
         slot.claimed = false;
         if slot.desired == DesiredState::Down {
             slot.desired = DesiredState::Up;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_history::{Action, Operation, Outcome};
 
 /// The history so far, and when writes were last acknowledged.
@@ -55,7 +55,7 @@ impl Recorder {
     /// # Errors
     /// The file cannot be written.
     pub fn add(&self, operation: Operation) -> Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if matches!(operation.outcome, Outcome::Applied { .. }) {
             let now = Instant::now();
             let gap = now - inner.last_write;
@@ -75,7 +75,7 @@ impl Recorder {
     /// The longest gap between acknowledged writes that ends after `since`.
     #[must_use]
     pub fn longest_gap(&self, since: Instant) -> Duration {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         let over = inner.gaps.iter().rev().take_while(|(end, _)| *end >= since).map(|(_, gap)| *gap);
         over.max().unwrap_or_default().max(inner.last_write.elapsed())
     }
@@ -83,7 +83,7 @@ impl Recorder {
     /// The number of operations.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.inner().operations.len()
+        self.inner.lock().operations.len()
     }
 
     /// All operations, when the last client has stopped.
@@ -91,15 +91,11 @@ impl Recorder {
     /// # Errors
     /// The file cannot be written.
     pub fn take(&self) -> Result<Vec<Operation>> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if let Some(file) = &mut inner.file {
             file.flush()?;
         }
         Ok(std::mem::take(&mut inner.operations))
-    }
-
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
     }
 }
 

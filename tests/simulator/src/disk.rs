@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use fastrand::Rng;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_wal::{Files, LogFile};
 
 /// The atomic write unit of a disk.
@@ -67,10 +67,6 @@ struct Content {
     unsynced: Vec<(usize, usize)>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 fn name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
@@ -80,13 +76,9 @@ fn not_found() -> io::Error {
 }
 
 impl SimDisk {
-    fn lock(&self) -> MutexGuard<'_, Directory> {
-        lock(&self.0)
-    }
-
     /// Fails all syncs after the next `more`, until a crash or `heal_syncs`.
     pub(crate) fn fail_syncs_after(&self, more: u32) {
-        self.lock().syncs.0.store(more, Relaxed);
+        self.0.lock().syncs.0.store(more, Relaxed);
     }
 
     /// Syncs succeed again.
@@ -97,7 +89,7 @@ impl SimDisk {
     /// Simulates a power loss: only some unsynced data reaches the medium.
     pub(crate) fn crash(&self, rng: &mut Rng) {
         self.heal_syncs();
-        let mut directory = self.lock();
+        let mut directory = self.0.lock();
         // Unsynced directory changes survive entirely or not at all.
         if rng.bool() {
             directory.names = directory.durable_names.clone();
@@ -105,18 +97,18 @@ impl SimDisk {
             directory.durable_names = directory.names.clone();
         }
         for file in directory.names.values() {
-            lock(&file.content).crash(rng);
+            file.content.lock().crash(rng);
         }
     }
 
     /// Corrupts durable data in the first `end` bytes of the last segment, or in the records of an earlier
     /// one: a bit flip, a zeroed sector or a misdirected write. Returns whether any byte changed.
     pub(crate) fn damage(&self, rng: &mut Rng, end: u64) -> bool {
-        let directory = self.lock();
+        let directory = self.0.lock();
         let files: Vec<&SimFile> =
             directory.names.iter().filter(|(name, _)| name.ends_with(".wal")).map(|(_, file)| file).collect();
         let Some(at) = (!files.is_empty()).then(|| rng.usize(0..files.len())) else { return false };
-        let mut content = lock(&files[at].content);
+        let mut content = files[at].content.lock();
         let is_last = at + 1 == files.len();
         let end =
             if is_last { usize::try_from(end).ok() } else { quorumkv_wal::records_end(&content.durable) };
@@ -197,19 +189,19 @@ impl Content {
 
 impl Files for SimDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn LogFile>> {
-        let mut directory = self.lock();
+        let mut directory = self.0.lock();
         let file = SimFile { content: Arc::default(), syncs: Arc::clone(&directory.syncs) };
         directory.names.insert(name(path), file.clone());
         Ok(Arc::new(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn LogFile>> {
-        let file = self.lock().names.get(&name(path)).cloned();
+        let file = self.0.lock().names.get(&name(path)).cloned();
         Ok(Arc::new(file.ok_or_else(not_found)?))
     }
 
     fn names(&self, _directory: &Path) -> io::Result<Option<Vec<String>>> {
-        Ok(Some(self.lock().names.keys().cloned().collect()))
+        Ok(Some(self.0.lock().names.keys().cloned().collect()))
     }
 
     fn make_directory(&self, _directory: &Path) -> io::Result<()> {
@@ -217,25 +209,25 @@ impl Files for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut directory = self.lock();
+        let mut directory = self.0.lock();
         let file = directory.names.remove(&name(from)).ok_or_else(not_found)?;
         directory.names.insert(name(to), file);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.lock().names.remove(&name(path)).map(|_| ()).ok_or_else(not_found)
+        self.0.lock().names.remove(&name(path)).map(|_| ()).ok_or_else(not_found)
     }
 
     fn sync_directory(&self, _directory: &Path) -> io::Result<()> {
-        let mut directory = self.lock();
+        let mut directory = self.0.lock();
         directory.syncs.attempt()?;
         directory.durable_names = directory.names.clone();
         Ok(())
     }
 
     fn entropy(&self) -> u64 {
-        let mut directory = self.lock();
+        let mut directory = self.0.lock();
         directory.made += 1;
         directory.made
     }
@@ -244,12 +236,12 @@ impl Files for SimDisk {
 impl LogFile for SimFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        lock(&self.content).write(bytes, offset);
+        self.content.lock().write(bytes, offset);
         Ok(())
     }
 
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        let content = lock(&self.content);
+        let content = self.content.lock();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let found = content.seen.get(offset..).and_then(|rest| rest.get(..bytes.len()));
         bytes.copy_from_slice(found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
@@ -258,12 +250,12 @@ impl LogFile for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         self.syncs.attempt()?;
-        lock(&self.content).sync();
+        self.content.lock().sync();
         Ok(())
     }
 
     fn read_all(&self, from_medium: bool) -> io::Result<Vec<u8>> {
-        let mut content = lock(&self.content);
+        let mut content = self.content.lock();
         if from_medium {
             self.syncs.attempt()?;
             content.sync();

@@ -49,11 +49,11 @@ impl Links {
 
     /// The id of a node, if one of its links has been cut before.
     pub(super) fn id(&self, node: usize) -> Option<NodeId> {
-        self.ids().get(&node).copied()
+        self.ids.lock().get(&node).copied()
     }
 
     pub(super) fn cut(&self, from: usize, id: NodeId, to: usize) {
-        self.ids().insert(from, id);
+        self.ids.lock().insert(from, id);
         self.cuts.send_if_modified(|cuts| cuts.insert((id, to)));
     }
 
@@ -65,10 +65,6 @@ impl Links {
 
     pub(super) fn heal_all(&self) {
         self.cuts.send_modify(Cuts::clear);
-    }
-
-    fn ids(&self) -> parking_lot::MutexGuard<'_, HashMap<usize, NodeId>> {
-        self.ids.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::process::Signal;
 
 use super::servers::Servers;
@@ -30,17 +30,13 @@ impl Embedded {
     }
 
     pub(super) fn connect_string(&self) -> String {
-        let addresses: Vec<String> = (0..self.len()).map(|i| self.keeper(i).address()).collect();
+        let addresses: Vec<String> = (0..self.len()).map(|i| self.keepers[i].lock().address()).collect();
         addresses.join(",")
     }
 
     /// The directories that hold their data and their logs.
     pub(super) fn directories(&self) -> Vec<PathBuf> {
-        (0..self.len()).map(|i| self.keeper(i).directory().to_owned()).collect()
-    }
-
-    fn keeper(&self, i: usize) -> MutexGuard<'_, Keeperd> {
-        self.keepers[i].lock()
+        (0..self.len()).map(|i| self.keepers[i].lock().directory().to_owned()).collect()
     }
 
     /// Applies an action to each of these servers.
@@ -49,7 +45,7 @@ impl Embedded {
             servers.iter().all(|&server| server < self.len()),
             "this test needs the servers {servers:?}: set KV_TEST_ZOOKEEPER to `ensemble`, or use ZooKeeper::in_docker"
         );
-        servers.iter().try_for_each(|&server| action(&mut self.keeper(server)))
+        servers.iter().try_for_each(|&server| action(&mut self.keepers[server].lock()))
     }
 }
 
@@ -60,13 +56,13 @@ impl Servers for Embedded {
 
     fn running(&self) -> Result<Vec<usize>> {
         // A server that has crashed is included, so that the next operation on it reports the crash.
-        Ok((0..self.len()).filter(|&i| self.keeper(i).process.check_stopped().is_err()).collect())
+        Ok((0..self.len()).filter(|&i| self.keepers[i].lock().process.check_stopped().is_err()).collect())
     }
 
     fn leader(&self) -> Result<Option<usize>> {
         let leads = |i: &usize| {
             // One that does not run answers nothing, which is no error here.
-            let answer = self.keeper(*i).ask("srvr").unwrap_or_default();
+            let answer = self.keepers[*i].lock().ask("srvr").unwrap_or_default();
             answer.lines().any(|line| line == "Mode: standalone" || line == "Mode: leader")
         };
         Ok(self.running()?.into_iter().find(leads))

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -50,11 +50,6 @@ const LATENCIES_PER_BATCH: usize = 256;
 /// The latencies of all clients.
 type Latencies = Arc<Mutex<Histogram<u64>>>;
 
-fn lock(latencies: &Latencies) -> MutexGuard<'_, Histogram<u64>> {
-    // Nothing panics while the lock is held.
-    latencies.lock()
-}
-
 /// The latencies of one client.
 struct LatencyBuffer {
     all: Latencies,
@@ -74,7 +69,7 @@ impl LatencyBuffer {
     }
 
     fn flush(&mut self) {
-        let mut all = lock(&self.all);
+        let mut all = self.all.lock();
         for us in self.noted.drain(..) {
             all.saturating_record(u64::from(us).max(1));
         }
@@ -150,7 +145,7 @@ pub(super) async fn measure<S: System>(system: &S, load: &Load, progress: &Progr
         total.errors += tasks.len() as u64;
         total.last_error = Some(Failure::new(Code::Other, "a request did not complete"));
     }
-    total.latencies = lock(&latencies).clone();
+    total.latencies = latencies.lock().clone();
     total
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_client::{Client, Epoch, NodeRole, Takeover};
 use serde::Serialize;
 use tokio::task::AbortHandle;
@@ -69,7 +69,7 @@ async fn round(
     bar.set_message("waiting for all nodes to be healthy");
     let (leader, epoch) = wait_until_healthy(client, way).await?;
     writer.progress().await?;
-    writer.gaps().longest = Duration::ZERO;
+    writer.gaps.lock().longest = Duration::ZERO;
     let taken = take_over(client, writer, way, &leader, epoch, bar).await;
     if way == StopMethod::Drain {
         client.drain(&leader, true).await.map_err(|error| Failure::status(&error))?;
@@ -97,7 +97,7 @@ async fn take_over(
     }
     let takeover = successor(client, epoch).await?;
     writer.progress().await?;
-    Ok(Round { unavailable: writer.gaps().longest, takeover })
+    Ok(Round { unavailable: writer.gaps.lock().longest, takeover })
 }
 
 /// Waits until all endpoints are healthy and there is a leader. Returns the leader's endpoint and epoch.
@@ -203,7 +203,7 @@ impl Writer {
             loop {
                 // A failed write shows as a longer gap. If all fail, there is no progress.
                 if client.put(KEY, "value").await.is_ok() {
-                    let (mut gaps, now) = (lock(&noted), Instant::now());
+                    let (mut gaps, now) = (noted.lock(), Instant::now());
                     gaps.longest = gaps.longest.max(now - gaps.last);
                     gaps.last = now;
                     gaps.writes += 1;
@@ -213,14 +213,10 @@ impl Writer {
         Self { gaps, task: task.abort_handle() }
     }
 
-    fn gaps(&self) -> MutexGuard<'_, Gaps> {
-        lock(&self.gaps)
-    }
-
     /// Waits for some more writes.
     async fn progress(&self) -> Result<(), Failure> {
-        let (until, target) = (Instant::now() + ELECTION_TIMEOUT, self.gaps().writes + WRITES_BETWEEN);
-        while self.gaps().writes < target {
+        let (until, target) = (Instant::now() + ELECTION_TIMEOUT, self.gaps.lock().writes + WRITES_BETWEEN);
+        while self.gaps.lock().writes < target {
             if Instant::now() >= until {
                 return Err(Failure::new(
                     Code::NoQuorum,
@@ -238,11 +234,6 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-/// Nothing panics while this lock is held, so a poisoned one is still sound.
-fn lock(gaps: &Mutex<Gaps>) -> MutexGuard<'_, Gaps> {
-    gaps.lock()
 }
 
 /// The rounds of one method of stopping the leader.

@@ -29,7 +29,7 @@ use cleanup::Leftovers;
 use dev::DevCluster;
 use report::{Report, RunMetrics};
 use transactional::{Summary, Transactional};
-use workload::{Run, Shared, lock};
+use workload::{Run, Shared};
 
 use crate::commands::transfer;
 use crate::exit::{Code, Failure};
@@ -201,7 +201,7 @@ async fn record(
     let mut operations = Vec::new();
     let mut last_error = None;
     for record in &records {
-        let mut record = lock(record);
+        let mut record = record.lock();
         operations.append(&mut record.operations);
         last_error = record.last_error.take().or(last_error);
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_client::{Client, Consistency, GetOptions, ReadError, Version, WriteError, Written};
 use quorumkv_history::{Action, Operation, Outcome};
 use tokio::time::{sleep, sleep_until};
@@ -110,7 +110,7 @@ pub(super) async fn client(number: u32, client: Client, run: Arc<Run>, record: S
         let (key, is_over) = run.choose();
         let expected = known.get(&key).copied().unwrap_or(0);
         let action = if is_over { Action::Get } else { action(&format!("{number}-{sequence}"), expected) };
-        lock(&record).operations.push(Operation {
+        record.lock().operations.push(Operation {
             client: number,
             key: key.clone(),
             called: run.now(),
@@ -140,15 +140,10 @@ pub(super) async fn client(number: u32, client: Client, run: Arc<Run>, record: S
 
 /// Records the response to the last request.
 fn record_answer(record: &Shared, returned: Option<u64>, outcome: Outcome, error: Option<Failure>) {
-    let mut record = lock(record);
+    let mut record = record.lock();
     let last = record.operations.last_mut().expect("it was recorded when it was called");
     (last.returned, last.outcome) = (returned, outcome);
     record.last_error = error.or(record.last_error.take());
-}
-
-/// Nothing panics while these locks are held, so a poisoned one is still sound.
-pub(super) fn lock(record: &Shared) -> MutexGuard<'_, Record> {
-    record.lock()
 }
 
 /// The next operation. No other operation writes this value to any key of the run.

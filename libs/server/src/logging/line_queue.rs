@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 /// The most bytes that wait for the reader. Above this, the oldest lines are dropped and counted: the newest
 /// ones say why a process ends.
@@ -77,7 +77,7 @@ impl LineQueue {
             let _ = (self.shared.sink)(line);
             return;
         }
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.bytes += line.len();
         state.lines.push_back(line.into());
         state.truncate(MAX_QUEUED_BYTES);
@@ -88,7 +88,7 @@ impl LineQueue {
     /// Waits until all lines are written, but no longer than [`FLUSH_TIMEOUT`] after `begun`.
     pub(super) fn flush(&self, begun: Instant) {
         let is_writing = |state: &mut State| state.is_busy() && !state.is_stalled;
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         self.shared.drained.wait_while_until(&mut state, is_writing, begun + BACKLOG_TIMEOUT);
         state.truncate(TAIL_BYTES);
         self.shared.drained.wait_while_until(&mut state, is_writing, begun + FLUSH_TIMEOUT);
@@ -97,17 +97,13 @@ impl LineQueue {
 
     /// The number of lines that the queue had no space for, or that the sink refused.
     pub(super) fn dropped(&self) -> u64 {
-        self.shared.lock().dropped
+        self.shared.state.lock().dropped
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn write_forever(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             let Some(line) = state.pop() else {
                 self.drained.notify_all();
@@ -119,7 +115,7 @@ impl Shared {
             drop(state);
             let is_reported = unreported > 0 && (self.sink)((self.notice)(unreported).as_bytes()).is_ok();
             let is_written = (self.sink)(&line).is_ok();
-            state = self.lock();
+            state = self.state.lock();
             state.reported += if is_reported { unreported } else { 0 };
             state.dropped += u64::from(!is_written);
             (state.is_writing, state.is_stalled) = (false, false);
@@ -196,7 +192,7 @@ mod tests {
         (0..100).for_each(|_| queue.push(&[b'x'; 1024]));
         queue.push(b"the reason");
         queue.flush(Instant::now());
-        assert!(queue.shared.lock().is_stalled);
+        assert!(queue.shared.state.lock().is_stalled);
         let lines = std::iter::repeat_with(|| receiver.recv_timeout(DEADLINE).unwrap());
         assert!(lines.take(20).any(|line| line == "the reason"));
     }

@@ -49,23 +49,19 @@ impl Log {
     /// The number of finished and active faults.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.records().len() as u64
+        self.records.lock().len() as u64
     }
 
     /// All of them.
     #[must_use]
     pub fn all(&self) -> Vec<Record> {
-        self.records().clone()
+        self.records.lock().clone()
     }
 
     /// Whether a fault of this kind has been injected.
     #[must_use]
     pub fn has(&self, kind: Kind) -> bool {
-        self.records().iter().any(|record| record.kind == kind.name())
-    }
-
-    fn records(&self) -> parking_lot::MutexGuard<'_, Vec<Record>> {
-        self.records.lock()
+        self.records.lock().iter().any(|record| record.kind == kind.name())
     }
 }
 
@@ -128,7 +124,7 @@ impl Context {
             Duration::from_millis(from_ms).as_secs_f64(),
             self.plan.kind.name()
         );
-        let mut records = self.log.records();
+        let mut records = self.log.records.lock();
         records.push(Record {
             number: self.plan.number,
             kind: self.plan.kind.name(),
@@ -210,7 +206,7 @@ pub struct ActiveFault {
 
 impl Drop for ActiveFault {
     fn drop(&mut self) {
-        let record = &mut self.log.records()[self.index];
+        let record = &mut self.log.records.lock()[self.index];
         record.to_ms = self.recorder.now() / 1_000_000;
         let gap = record.begun.map_or(Duration::ZERO, |begun| self.recorder.longest_gap(begun));
         record.longest_without_write_ms = u64::try_from(gap.as_millis()).unwrap_or(u64::MAX);

@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::thread;
 
 use anyhow::{Context, Result};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_tests::zookeeper::Lock;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -104,7 +104,7 @@ impl Network {
     /// # Errors
     /// `nft` fails.
     pub fn harm(&self, harm: Harm, ways: &[Way]) -> Result<()> {
-        let mut harmed = self.harmed();
+        let mut harmed = self.harmed.lock();
         for &way in ways {
             *harmed.entry((harm, way)).or_default() += 1;
         }
@@ -116,7 +116,7 @@ impl Network {
     /// # Errors
     /// `nft` fails.
     pub fn heal(&self, harm: Harm, ways: &[Way]) -> Result<()> {
-        let mut harmed = self.harmed();
+        let mut harmed = self.harmed.lock();
         for &way in ways {
             if let Some(count) = harmed.get_mut(&(harm, way)) {
                 *count -= 1;
@@ -129,7 +129,7 @@ impl Network {
     /// Whether all links are healthy.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.harmed().is_empty()
+        self.harmed.lock().is_empty()
     }
 
     /// Replaces the sets of links atomically.
@@ -148,10 +148,6 @@ impl Network {
             }
         }
         within(&self.hub, || feed("nft", &["-f", "-"], &commands))?.map(drop)
-    }
-
-    fn harmed(&self) -> MutexGuard<'_, BTreeMap<(Harm, Way), u32>> {
-        self.harmed.lock()
     }
 }
 

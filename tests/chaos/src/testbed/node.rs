@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_disks::faulty::Disk;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -140,7 +140,7 @@ impl Node {
     /// # Errors
     /// It cannot be started.
     pub fn start(&self) -> Result<()> {
-        let mut process = self.process();
+        let mut process = self.process.lock();
         if process.is_some() {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl Node {
     /// Whether its process runs, or is paused.
     #[must_use]
     pub fn is_running(&self) -> bool {
-        matches!(self.process().as_mut().map(Child::try_wait), Some(Ok(None)))
+        matches!(self.process.lock().as_mut().map(Child::try_wait), Some(Ok(None)))
     }
 
     /// Sends a signal to its process.
@@ -173,7 +173,7 @@ impl Node {
     /// # Errors
     /// It is not running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let mut process = self.process();
+        let mut process = self.process.lock();
         // Only this code reaps the child, so its pid is not reused before its exit was seen.
         let running = process.as_mut().map(Child::try_wait);
         let (Some(Ok(None)), Some(child)) = (running, process.as_ref()) else {
@@ -195,7 +195,7 @@ impl Node {
     /// # Errors
     /// The exit status cannot be read.
     pub fn kill(&self) -> Result<Option<KillResult>> {
-        let Some(mut child) = self.process().take() else { return Ok(None) };
+        let Some(mut child) = self.process.lock().take() else { return Ok(None) };
         let ran = matches!(child.try_wait(), Ok(None));
         // An error means that it has already exited.
         let _ = child.kill();
@@ -208,7 +208,7 @@ impl Node {
     /// # Errors
     /// The exit status cannot be read.
     pub fn take_exit_status(&self) -> Result<Option<ExitStatus>> {
-        let mut process = self.process();
+        let mut process = self.process.lock();
         let Some(child) = process.as_mut() else { return Ok(None) };
         let ended = child.try_wait().with_context(|| format!("wait for node {}", self.number))?;
         if ended.is_some() {
@@ -236,10 +236,6 @@ impl Node {
             let _ = file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_to_end(&mut bytes));
         }
         String::from_utf8_lossy(&bytes).into_owned()
-    }
-
-    fn process(&self) -> MutexGuard<'_, Option<Child>> {
-        self.process.lock()
     }
 }
 

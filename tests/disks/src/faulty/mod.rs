@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use fuser::{BackgroundSession, Config, Errno, MountOption, ReplyEmpty};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use mount::FuseFilesystem;
 use tree::Tree;
@@ -109,13 +109,9 @@ struct Shared {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Syncs now, or queues the sync for the thread that delays them.
     fn sync(&self, ino: u64, reply: ReplyEmpty) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.switches.delay.is_zero() && state.pending.is_empty() {
             return answer(reply, state.sync(ino));
         }
@@ -126,7 +122,7 @@ impl Shared {
 
     /// Completes delayed syncs in order, until the disk is closed.
     fn answer_slowly(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         loop {
             let due = state.pending.front().map(|pending| pending.due);
             let at_once = state.switches.delay.is_zero() || state.closing;
@@ -146,7 +142,7 @@ impl Shared {
     }
 
     fn switch(&self, change: impl FnOnce(&mut Switches)) {
-        change(&mut self.lock().switches);
+        change(&mut self.state.lock().switches);
         self.changed.notify_all();
     }
 }
@@ -225,7 +221,7 @@ impl Disk {
 
     /// Restores the power: unsynced data is lost. No process may have a file open.
     pub fn power_on(&self, loss: Loss) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.tree.lose(loss);
         state.switches = Switches::NONE;
     }
@@ -237,32 +233,32 @@ impl Disk {
 
     /// Removes everything. No process may have a file open.
     pub fn clear(&self) {
-        self.shared.lock().tree.clear();
+        self.shared.state.lock().tree.clear();
     }
 
     /// The numbers of failed and successful syncs.
     #[must_use]
     pub fn syncs(&self) -> (u64, u64) {
-        self.shared.lock().syncs
+        self.shared.state.lock().syncs
     }
 
     /// The number of errors and corrupt bytes that gave a process a reason to exit.
     #[must_use]
     pub fn troubles(&self) -> u64 {
-        self.shared.lock().troubles
+        self.shared.state.lock().troubles
     }
 
     /// Whether syncs are delayed.
     #[must_use]
     pub fn is_slow(&self) -> bool {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         !state.switches.delay.is_zero() || !state.pending.is_empty()
     }
 
     /// The files in a directory with this suffix, in order, each with its content.
     #[must_use]
     pub fn files(&self, directory: &str, ending: &str) -> Vec<(String, Vec<u8>)> {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let files = state.tree.files_in(directory).into_iter();
         let files = files.map(|(name, ino)| (name.to_string_lossy().into_owned(), ino));
         let files = files.filter(|(name, _)| name.ends_with(ending));
@@ -274,7 +270,7 @@ impl Disk {
     /// Durably flips bits of one byte of a file. Returns the file's unique inode number, if it exists.
     #[must_use]
     pub fn flip(&self, directory: &str, name: &OsStr, offset: u64, mask: u8) -> Option<u64> {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let files = state.tree.files_in(directory);
         let (_, ino) = files.into_iter().find(|(found, _)| found == name)?;
         state.tree.file_mut(ino).ok()?.flip(offset, mask);
@@ -285,14 +281,14 @@ impl Disk {
     /// Whether a directory holds the file with this number under this name.
     #[must_use]
     pub fn holds(&self, directory: &str, name: &OsStr, number: u64) -> bool {
-        let files = self.shared.lock().tree.files_in(directory);
+        let files = self.shared.state.lock().tree.files_in(directory);
         files.iter().any(|(found, ino)| found == name && *ino == number)
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.shared.lock().closing = true;
+        self.shared.state.lock().closing = true;
         self.shared.changed.notify_all();
         if let Some(slow) = self.slow.take() {
             // It panics only with the whole program's state in doubt.

@@ -37,13 +37,9 @@ impl FuseFilesystem {
         Self { shared, listings: Mutex::new(HashMap::new()) }
     }
 
-    fn listings(&self) -> parking_lot::MutexGuard<'_, HashMap<u64, Vec<Entry>>> {
-        self.listings.lock()
-    }
-
     /// Creates a file or directory, and replies with its attributes.
     fn create_in(&self, parent: INodeNo, name: &OsStr, body: Body) -> Result<FileAttr, Errno> {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.check_space(true)?;
         let ino = state.tree.create(parent.0, name, body)?;
         state.tree.remember(ino);
@@ -93,7 +89,7 @@ fn entry(reply: ReplyEntry, result: Result<FileAttr, Errno>) {
 
 impl Filesystem for FuseFilesystem {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let found = state.tree.lookup(parent.0, name).and_then(|ino| {
             state.tree.remember(ino);
             attributes(&state.tree, ino)
@@ -102,11 +98,11 @@ impl Filesystem for FuseFilesystem {
     }
 
     fn forget(&self, _: &Request, ino: INodeNo, times: u64) {
-        self.shared.lock().tree.forget(ino.0, times);
+        self.shared.state.lock().tree.forget(ino.0, times);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match attributes(&self.shared.lock().tree, ino.0) {
+        match attributes(&self.shared.state.lock().tree, ino.0) {
             Ok(attributes) => reply.attr(&TTL, &attributes),
             Err(error) => reply.error(error),
         }
@@ -130,7 +126,7 @@ impl Filesystem for FuseFilesystem {
         _flags: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let resized = match size {
             Some(size) => state.tree.file_mut(ino.0).map(|content| content.resize(size)),
             None => Ok(()),
@@ -146,11 +142,11 @@ impl Filesystem for FuseFilesystem {
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(reply, self.shared.lock().tree.remove(parent.0, name));
+        empty(reply, self.shared.state.lock().tree.remove(parent.0, name));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(reply, self.shared.lock().tree.remove(parent.0, name));
+        empty(reply, self.shared.state.lock().tree.remove(parent.0, name));
     }
 
     fn rename(
@@ -167,12 +163,13 @@ impl Filesystem for FuseFilesystem {
             return reply.error(Errno::EINVAL);
         }
         let may_replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
-        let renamed = self.shared.lock().tree.rename((parent.0, name), (new_parent.0, new_name), may_replace);
+        let renamed =
+            self.shared.state.lock().tree.rename((parent.0, name), (new_parent.0, new_name), may_replace);
         empty(reply, renamed);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        match self.shared.lock().tree.file(ino.0) {
+        match self.shared.state.lock().tree.file(ino.0) {
             Ok(_) => reply.opened(FileHandle(0), OPEN),
             Err(error) => reply.error(error),
         }
@@ -205,7 +202,8 @@ impl Filesystem for FuseFilesystem {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let read = self.shared.lock().tree.file(ino.0).map(|content| content.read(offset, size as usize));
+        let read =
+            self.shared.state.lock().tree.file(ino.0).map(|content| content.read(offset, size as usize));
         match read {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error),
@@ -224,7 +222,7 @@ impl Filesystem for FuseFilesystem {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let grows = state.tree.file(ino.0).map(|content| content.grows(offset, bytes.len()));
         let written = grows.and_then(|grows| state.check_space(grows)).and_then(|()| {
             state.tree.file_mut(ino.0)?.write(offset, bytes);
@@ -249,7 +247,7 @@ impl Filesystem for FuseFilesystem {
     }
 
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let mut listing = Vec::from([
             (ino.0, FileType::Directory, OsString::from(".")),
             (ROOT, FileType::Directory, OsString::from("..")),
@@ -265,12 +263,12 @@ impl Filesystem for FuseFilesystem {
             Err(error) => return reply.error(error),
         }
         state.handles += 1;
-        self.listings().insert(state.handles, listing);
+        self.listings.lock().insert(state.handles, listing);
         reply.opened(FileHandle(state.handles), FopenFlags::empty());
     }
 
     fn readdir(&self, _: &Request, _: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let listings = self.listings();
+        let listings = self.listings.lock();
         let Some(listing) = listings.get(&fh.0) else { return reply.error(Errno::EBADF) };
         let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
         for (at, (ino, kind, name)) in listing.iter().enumerate().skip(skipped) {
@@ -282,12 +280,12 @@ impl Filesystem for FuseFilesystem {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.listings().remove(&fh.0);
+        self.listings.lock().remove(&fh.0);
         reply.ok();
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let page = PAGE as u64;
         let used = state.tree.allocated() / page;
         let free = state.switches.free / page;

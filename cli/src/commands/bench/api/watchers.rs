@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::commands::bench::closed_loop::histogram;
 
@@ -46,7 +46,7 @@ impl Watchers {
 
     /// Notes that the system has confirmed a watch.
     pub(in crate::commands::bench) fn confirm(&self) {
-        self.state().created += 1;
+        self.state.lock().created += 1;
     }
 
     /// Notes the versions and values that a watcher has received.
@@ -55,7 +55,7 @@ impl Watchers {
         watcher: usize,
         events: impl Iterator<Item = (u64, &'a [u8])>,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for (version, value) in events {
             state.events += 1;
             if let Some(digest) = state.each.get_mut(watcher) {
@@ -70,25 +70,20 @@ impl Watchers {
     }
 
     pub(super) fn created(&self) -> u64 {
-        self.state().created as u64
+        self.state.lock().created as u64
     }
 
     pub(super) fn events(&self) -> u64 {
-        self.state().events
+        self.state.lock().events
     }
 
     /// The number of watchers that have not received exactly these versions.
     pub(super) fn incomplete(&self, written: Digest) -> usize {
-        self.state().each.iter().filter(|digest| **digest != written).count()
+        self.state.lock().each.iter().filter(|digest| **digest != written).count()
     }
 
     pub(super) fn latencies(&self) -> Histogram<u64> {
-        self.state().latencies.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics while the lock is held.
-        self.state.lock()
+        self.state.lock().latencies.clone()
     }
 }
 

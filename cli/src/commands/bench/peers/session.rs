@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorumkv_client::Endpoint;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -257,11 +257,6 @@ fn put_bytes(frame: &mut BytesMut, data: &[u8]) {
     frame.put_slice(data);
 }
 
-/// Nothing panics while this lock is held, so a poisoned one is still sound.
-fn lock(waiting: &Waiters) -> MutexGuard<'_, VecDeque<Reply>> {
-    waiting.lock()
-}
-
 async fn write_requests(
     mut write: OwnedWriteHalf,
     mut requests: mpsc::Receiver<Outbound>,
@@ -282,7 +277,7 @@ async fn write_requests(
         }
         buffer.clear();
         {
-            let mut waiting = lock(waiting);
+            let mut waiting = waiting.lock();
             for outbound in batch.drain(..) {
                 buffer.extend_from_slice(&outbound.frame);
                 waiting.extend(outbound.reply);
@@ -299,7 +294,7 @@ async fn read_replies(mut read: OwnedReadHalf, waiting: &Waiters) {
         loop {
             match next_reply(&mut buffer) {
                 Ok(Some((xid, code, body))) if xid >= 0 => {
-                    let Some(reply) = lock(waiting).pop_front() else { return };
+                    let Some(reply) = waiting.lock().pop_front() else { return };
                     // The caller may have given up.
                     let _ = reply.send((code, body));
                 }
