@@ -105,6 +105,36 @@ impl ErrorCode {
         }
     }
 
+    /// Whether the failure may pass by itself, so that the same node may serve a later attempt.
+    ///
+    /// Unlike [`is_worth_retrying`](Self::is_worth_retrying), this includes failures for which the node has already
+    /// waited in vain, such as [`NoQuorum`](Self::NoQuorum), and excludes those that only another node avoids, such as
+    /// [`ShuttingDown`](Self::ShuttingDown). A write that failed transiently may have been applied: see
+    /// [`certainty`](Self::certainty).
+    #[must_use]
+    pub const fn is_transient(self) -> bool {
+        match self {
+            Self::Overloaded
+            | Self::NotReady
+            | Self::NotLeader
+            | Self::NoQuorum
+            | Self::OutcomeUnknown
+            | Self::Superseded
+            | Self::Conflict
+            | Self::ReadTimedOut => true,
+            Self::Malformed
+            | Self::UnsupportedVersion
+            | Self::WrongCluster
+            | Self::NotPermitted
+            | Self::TooLarge
+            | Self::RequestExpired
+            | Self::Corruption
+            | Self::DiskFull
+            | Self::ShuttingDown
+            | Self::NotMember => false,
+        }
+    }
+
     /// The code's name in JSON and logs.
     #[must_use]
     pub const fn name(self) -> &'static str {

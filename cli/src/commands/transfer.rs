@@ -82,15 +82,8 @@ const fn is_transient(code: Option<ErrorCode>) -> bool {
     match code {
         None => true,
         Some(code) => {
-            code.is_worth_retrying()
-                || matches!(
-                    code,
-                    ErrorCode::NoQuorum
-                        | ErrorCode::OutcomeUnknown
-                        | ErrorCode::RequestExpired
-                        | ErrorCode::Conflict
-                        | ErrorCode::ReadTimedOut
-                )
+            // The next attempt may go to another node, and has a new request id.
+            code.is_transient() || code.is_worth_retrying() || matches!(code, ErrorCode::RequestExpired)
         }
     }
 }

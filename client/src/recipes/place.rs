@@ -282,12 +282,11 @@ async fn while_alive<T>(
 }
 
 fn is_transient(error: &RequestError) -> bool {
-    use ErrorCode::{NoQuorum, OutcomeUnknown, ReadTimedOut, RequestExpired};
     match (error.rejection(), error.code()) {
         (Some(reason), _) => matches!(reason, Rejection::Compacted { .. }),
         (None, Some(code)) => {
-            code.is_worth_retrying()
-                || matches!(code, NoQuorum | OutcomeUnknown | ReadTimedOut | RequestExpired)
+            // The next attempt may go to another node, and has a new request id.
+            code.is_transient() || code.is_worth_retrying() || matches!(code, ErrorCode::RequestExpired)
         }
         (None, None) => true,
     }
