@@ -5,7 +5,7 @@
 
 pub(crate) mod election;
 pub(crate) mod lock;
-mod place;
+mod queue_entry;
 
 use quorumkv_protocol::Rejection;
 use thiserror::Error;

@@ -10,7 +10,7 @@ use quorumkv_protocol::watch::{Event, EventKind};
 use quorumkv_protocol::{Rejection, Version};
 
 use super::LockError;
-use super::place::Place;
+use super::queue_entry::QueueEntry;
 use crate::client::Client;
 use crate::client::request::RequestError;
 use crate::client::session::Session;
@@ -53,7 +53,7 @@ impl Election {
         session: &Session,
         value: impl Into<Bytes>,
     ) -> Result<Leadership, LockError> {
-        Ok(Leadership { place: Place::acquire(session, self.queue.clone(), value.into()).await? })
+        Ok(Leadership { entry: QueueEntry::acquire(session, self.queue.clone(), value.into()).await? })
     }
 
     /// The current leader; `None` if there is no candidate.
@@ -84,26 +84,26 @@ impl Election {
 #[derive(Debug)]
 #[must_use = "the leader resigns when this is dropped"]
 pub struct Leadership {
-    place: Place,
+    entry: QueueEntry,
 }
 
 impl Leadership {
     /// The leader's key: `NAME/LEASE`.
     #[must_use]
     pub fn key(&self) -> &Bytes {
-        self.place.key()
+        self.entry.key()
     }
 
     /// A version that is higher than that of every earlier leader. Proclamations do not change it.
     #[must_use]
     pub fn fencing_version(&self) -> Version {
-        self.place.version()
+        self.entry.version()
     }
 
     /// A test that holds exactly as long as this is the leader.
     #[must_use]
     pub fn test(&self) -> Test {
-        self.place.test()
+        self.entry.test()
     }
 
     /// Publishes a new value, without an election.
@@ -111,7 +111,7 @@ impl Leadership {
     /// # Errors
     /// This is no longer the leader, or the request failed.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), LockError> {
-        let session = self.place.session();
+        let session = self.entry.session();
         let put = Op::put_with_lease(proclamation_key(self.key()), value, session.lease());
         let response = session.client().txn(Txn::new().when([self.test()]).then([put])).await?;
         if response.succeeded { Ok(()) } else { Err(LockError::KeyDeleted) }
@@ -119,7 +119,7 @@ impl Leadership {
 
     /// Waits until the leadership is lost, or may be. Cancel safe.
     pub async fn lost(&self) -> LockError {
-        self.place.lost().await
+        self.entry.lost().await
     }
 
     /// Passes the leadership to the next candidate.
@@ -127,7 +127,7 @@ impl Leadership {
     /// # Errors
     /// As for [`Lock::release`](crate::Lock::release).
     pub async fn resign(self) -> Result<(), LockError> {
-        self.place.leave().await
+        self.entry.leave().await
     }
 }
 

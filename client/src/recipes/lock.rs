@@ -6,7 +6,7 @@ use quorumkv_protocol::queue::Queue;
 use quorumkv_protocol::transaction::Test;
 
 use super::LockError;
-use super::place::Place;
+use super::queue_entry::QueueEntry;
 use crate::client::session::Session;
 
 /// A lock that is held. Waiters acquire it in the order of their arrival.
@@ -32,7 +32,7 @@ use crate::client::session::Session;
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    place: Place,
+    entry: QueueEntry,
 }
 
 impl Lock {
@@ -44,7 +44,7 @@ impl Lock {
     /// # Errors
     /// See [`LockError`].
     pub async fn acquire(session: &Session, name: impl Into<Bytes>) -> Result<Self, LockError> {
-        Ok(Self { place: Place::acquire(session, Queue::new(&name.into()), Bytes::new()).await? })
+        Ok(Self { entry: QueueEntry::acquire(session, Queue::new(&name.into()), Bytes::new()).await? })
     }
 
     /// Acquires the lock, unless somebody holds it or waits for it.
@@ -52,31 +52,31 @@ impl Lock {
     /// # Errors
     /// See [`LockError`].
     pub async fn try_acquire(session: &Session, name: impl Into<Bytes>) -> Result<Option<Self>, LockError> {
-        Ok(Place::try_acquire(session, Queue::new(&name.into())).await?.map(|place| Self { place }))
+        Ok(QueueEntry::try_acquire(session, Queue::new(&name.into())).await?.map(|entry| Self { entry }))
     }
 
     /// The holder's key: `NAME/LEASE`.
     #[must_use]
     pub fn key(&self) -> &Bytes {
-        self.place.key()
+        self.entry.key()
     }
 
     /// A version that is higher than that of every earlier holder. Send it with each request to a resource outside
     /// the cluster, which must refuse a version below the highest that it has seen.
     #[must_use]
     pub fn fencing_version(&self) -> Version {
-        self.place.version()
+        self.entry.version()
     }
 
     /// A test that holds exactly as long as the lock is held. Add it to each transaction that the lock protects.
     #[must_use]
     pub fn test(&self) -> Test {
-        self.place.test()
+        self.entry.test()
     }
 
     /// Waits until the lock is lost, or may be. Cancel safe.
     pub async fn lost(&self) -> LockError {
-        self.place.lost().await
+        self.entry.lost().await
     }
 
     /// Releases the lock. If the session is lost, the lock ends with its lease instead.
@@ -84,6 +84,6 @@ impl Lock {
     /// # Errors
     /// The cluster refuses the delete. The lock then lasts as long as the session.
     pub async fn release(self) -> Result<(), LockError> {
-        self.place.leave().await
+        self.entry.leave().await
     }
 }

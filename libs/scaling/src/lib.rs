@@ -8,15 +8,15 @@
 //! |---|---|
 //! | [`PodName`] | derives the StatefulSet, the ordinal and the other pods from a DNS name |
 //! | [`Pod`] | follows `replicas`, delays a stop, and clears the data of a removed member |
-//! | [`Standing`] | decides whether a server may stop |
+//! | [`MemberStatus`] | decides whether a server may stop |
 
 mod api;
+mod member_status;
 mod name;
 mod pod;
-mod standing;
 mod volume;
 
 pub use api::{ApiError, parse_replicas};
+pub use member_status::{Delay, MemberStatus};
 pub use name::{PodName, PodNameError};
 pub use pod::Pod;
-pub use standing::{Delay, Standing};

@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::api::{ApiError, fetch_replicas};
+use crate::member_status::{Delay, MemberStatus};
 use crate::name::PodName;
-use crate::standing::{Delay, Standing};
 use crate::volume;
 
 /// The pause between two requests to the API server.
@@ -45,7 +45,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct Observations {
-    standing: Standing,
+    status: MemberStatus,
     /// The latest reason for which the stop was delayed.
     delay: Option<Delay>,
     /// The newest configuration, and when it was first seen.
@@ -60,7 +60,7 @@ impl Pod {
     pub fn new(name: PodName, data_dir: PathBuf) -> Self {
         let configuration = (EntryId::ZERO, Instant::now());
         let observations = Mutex::new(Observations {
-            standing: Standing::OUTSIDE,
+            status: MemberStatus::OUTSIDE,
             delay: None,
             configuration,
             replicas: None,
@@ -78,16 +78,16 @@ impl Pod {
     pub fn report(&self, status: &Status, configuration: &Configuration) {
         let Status { membership, reachable, .. } = *status;
         let mut observations = self.0.observations.lock();
-        observations.standing =
-            Standing { membership, voters: configuration.voters.len(), reachable, ..observations.standing };
+        observations.status =
+            MemberStatus { membership, voters: configuration.voters.len(), reachable, ..observations.status };
         if observations.configuration.0 != configuration.id {
             observations.configuration = (configuration.id, Instant::now());
         }
     }
 
-    /// Records [`Standing::needs_successor`].
+    /// Records [`MemberStatus::needs_successor`].
     pub fn set_needs_successor(&self, needs_successor: bool) {
-        self.0.observations.lock().standing.needs_successor = needs_successor;
+        self.0.observations.lock().status.needs_successor = needs_successor;
     }
 
     /// Whether the server should hand its leadership over, because nothing else delays its stop.
@@ -100,7 +100,7 @@ impl Pod {
     /// count on the votes of ready pods.
     #[must_use]
     pub fn unreadiness(&self) -> Option<Readiness> {
-        let is_voter = self.0.observations.lock().standing.membership == Membership::Voter;
+        let is_voter = self.0.observations.lock().status.membership == Membership::Voter;
         (!is_voter).then(|| Readiness::NotReady("this server is not a voter".to_owned()))
     }
 
@@ -161,7 +161,7 @@ impl Pod {
     /// has to keep serving meanwhile. The pod's grace period is the only limit.
     pub async fn before_stop(&self) {
         let (signalled, mut replicas) = (Instant::now(), None);
-        while self.0.observations.lock().standing.membership != Membership::Outsider {
+        while self.0.observations.lock().status.membership != Membership::Outsider {
             match fetch_replicas(self.name()).await {
                 Ok(fetched) => replicas = Some(fetched),
                 Err(error @ (ApiError::Refused(_) | ApiError::NoAddress)) => {
@@ -185,7 +185,7 @@ impl Pod {
 
     fn delays_stop(&self, replicas: Option<u8>) -> bool {
         let mut observations = self.0.observations.lock();
-        let Some(delay) = observations.standing.delay(self.name().ordinal(), replicas) else { return false };
+        let Some(delay) = observations.status.delay(self.name().ordinal(), replicas) else { return false };
         if observations.delay.replace(delay) != Some(delay) {
             tracing::info!("delaying the stop: {delay}");
         }

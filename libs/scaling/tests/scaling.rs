@@ -5,7 +5,7 @@ use std::fs;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Change, Configuration, Member};
 use quorumkv_replica::Membership;
-use quorumkv_scaling::{ApiError, Delay, Pod, PodName, Standing, parse_replicas};
+use quorumkv_scaling::{ApiError, Delay, MemberStatus, Pod, PodName, parse_replicas};
 use quorumkv_server::data_dir::{Listing, LockedDir};
 
 fn name() -> PodName {
@@ -62,12 +62,8 @@ fn a_stop_waits_for_the_removal_and_for_a_quorum_of_others() {
         (Leaving, 4, 4, 3, Some(3), Some(Delay::Removal)),
         (Outsider, 0, 0, 3, Some(3), None),
     ] {
-        let standing = Standing { membership, voters, reachable, needs_successor: false };
-        assert_eq!(
-            standing.delay(ordinal, replicas),
-            expected,
-            "{standing:?}, pod {ordinal} of {replicas:?}"
-        );
+        let status = MemberStatus { membership, voters, reachable, needs_successor: false };
+        assert_eq!(status.delay(ordinal, replicas), expected, "{status:?}, pod {ordinal} of {replicas:?}");
     }
 }
 
@@ -81,8 +77,8 @@ fn a_leader_waits_for_a_successor_while_it_has_a_quorum() {
         (3, 1, 3, None),
         (3, 3, 0, None),
     ] {
-        let standing = Standing { membership: Membership::Voter, voters, reachable, needs_successor: true };
-        assert_eq!(standing.delay(0, Some(replicas)), expected, "{standing:?} of {replicas}");
+        let status = MemberStatus { membership: Membership::Voter, voters, reachable, needs_successor: true };
+        assert_eq!(status.delay(0, Some(replicas)), expected, "{status:?} of {replicas}");
     }
 }
 

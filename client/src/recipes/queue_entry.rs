@@ -1,4 +1,4 @@
-//! A contender's place in the queue of a lock or an election.
+//! A contender's entry in the queue of a lock or an election.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A contender's key. When this is dropped, the key is deleted in the background.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     contender: Arc<Contender>,
     has_left: bool,
 }
@@ -53,26 +53,26 @@ enum Joined {
     Occupied(KeyValue),
 }
 
-impl Place {
+impl QueueEntry {
     /// Joins the queue, and waits until no contender is ahead.
     pub(super) async fn acquire(session: &Session, queue: Queue, value: Bytes) -> Result<Self, LockError> {
         let claim = session.client().shared.claims.get(&queue.key(session.lease()));
         let claim = while_alive(session, async { Ok(claim.lock_owned().await) }).await?;
-        let place = Self::new(session, queue, value, claim);
-        while let Some(predecessor) = place.contender.predecessor().await? {
-            place.contender.changed(&predecessor.key, predecessor.version).await?;
+        let entry = Self::new(session, queue, value, claim);
+        while let Some(predecessor) = entry.contender.predecessor().await? {
+            entry.contender.changed(&predecessor.key, predecessor.version).await?;
         }
-        Ok(place)
+        Ok(entry)
     }
 
     /// Joins the queue, and leaves it again if a contender is ahead.
     pub(super) async fn try_acquire(session: &Session, queue: Queue) -> Result<Option<Self>, LockError> {
         let claim = session.client().shared.claims.get(&queue.key(session.lease()));
         let Ok(claim) = claim.try_lock_owned() else { return Ok(None) };
-        let place = Self::new(session, queue, Bytes::new(), claim);
-        match place.contender.predecessor().await? {
-            None => Ok(Some(place)),
-            Some(_) => place.leave().await.map(|()| None),
+        let entry = Self::new(session, queue, Bytes::new(), claim);
+        match entry.contender.predecessor().await? {
+            None => Ok(Some(entry)),
+            Some(_) => entry.leave().await.map(|()| None),
         }
     }
 
@@ -99,7 +99,7 @@ impl Place {
     }
 
     pub(super) fn version(&self) -> Version {
-        *self.contender.version.get().expect("an acquired place has its key")
+        *self.contender.version.get().expect("an acquired entry has its key")
     }
 
     pub(super) fn test(&self) -> Test {
@@ -117,7 +117,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         // Without a runtime nothing renews the lease either.
         let (false, Ok(runtime)) = (self.has_left, Handle::try_current()) else { return };

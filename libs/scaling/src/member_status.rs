@@ -4,9 +4,9 @@ use std::fmt;
 
 use quorumkv_replica::Membership;
 
-/// A server's place in its cluster.
+/// A server's status in its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct MemberStatus {
     /// Its own membership.
     pub membership: Membership,
     /// The number of voters.
@@ -29,8 +29,8 @@ pub enum Delay {
     Successor,
 }
 
-impl Standing {
-    /// That of a server that has not joined a cluster.
+impl MemberStatus {
+    /// The status of a server that has not joined a cluster.
     pub const OUTSIDE: Self =
         Self { membership: Membership::Outsider, voters: 0, reachable: 0, needs_successor: false };
 
