@@ -12,9 +12,8 @@ use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, 
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
-use quorumkv_secure::{Stream, alpn};
+use quorumkv_secure::{Stream, alpn, http_client};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -34,7 +33,7 @@ const LIFETIME: Duration = Duration::from_millis(500);
 const TIMEOUT_MS: u16 = 1_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 
-const MAX_REPORT_BYTES: u64 = 1 << 20;
+const MAX_REPORT_BYTES: usize = 1 << 20;
 
 /// What a node tells beside its status.
 #[derive(Debug, Serialize, Deserialize)]
@@ -136,17 +135,12 @@ impl Console {
         let (host, port) = self.address_of(member)?;
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let socket = quorumkv_connect::connect(&address).await.ok()?;
-        let mut stream: Stream = match self.node.security.node_tls() {
+        let stream: Stream = match self.node.security.node_tls() {
             Some(tls) => Box::pin(tls.handshake(socket, &host, alpn::HTTP1)).await.ok()?,
             None => socket.into(),
         };
-        // In HTTP/1.0, the body ends with the connection and is never chunked.
-        let request = format!("GET {REPORT_PATH} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.ok()?;
-        stream.flush().await.ok()?;
-        let mut response = String::new();
-        stream.take(MAX_REPORT_BYTES).read_to_string(&mut response).await.ok()?;
-        let report: NodeReport = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let response = http_client::get(stream, &address, REPORT_PATH, &[], MAX_REPORT_BYTES).await.ok()?;
+        let report: NodeReport = serde_json::from_slice(response.body()).ok()?;
         (report.node == member.node).then_some(report)
     }
 }

@@ -5,10 +5,9 @@ use std::time::Duration;
 use std::{env, fs, io};
 
 use quorumkv_protocol::membership::MAX_MEMBERS;
-use quorumkv_secure::{ClientTls, FileError, Trust};
+use quorumkv_secure::{ClientTls, FileError, Trust, http_client};
 use serde::Deserialize;
 use thiserror::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::name::PodName;
@@ -20,7 +19,7 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum size of a response. A scale has a few hundred bytes.
-const MAX_RESPONSE_BYTES: u64 = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Why the number of replicas is unknown.
 #[derive(Debug, Error)]
@@ -34,7 +33,7 @@ pub enum ApiError {
     /// The token cannot be read.
     #[error("cannot read {SERVICE_ACCOUNT}/token: {0}")]
     Token(io::Error),
-    /// There is no response.
+    /// There is no complete HTTP response.
     #[error("the API server does not answer: {0}")]
     Connection(#[from] io::Error),
     /// The StatefulSet or the right to read it does not exist, as after `helm uninstall`.
@@ -45,7 +44,7 @@ pub enum ApiError {
     /// The API server has failed, or is overloaded.
     #[error("the API server answers {0}")]
     Status(u16),
-    /// The response is incomplete, or not a scale.
+    /// The response is not a scale.
     #[error("the API server's response is not a scale")]
     Malformed,
     /// The StatefulSet is larger than any cluster.
@@ -76,42 +75,30 @@ pub(crate) async fn fetch_replicas(pod: &PodName) -> Result<u8, ApiError> {
     let token = fs::read_to_string(account.join("token")).map_err(ApiError::Token)?;
     let tls = ClientTls::new(Trust::Authority(account.join("ca.crt")), None)?;
     let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    // A response in HTTP/1.0 has no chunks, and ends with its connection.
-    let request = format!(
-        "GET /apis/apps/v1/namespaces/{}/statefulsets/{}/scale HTTP/1.0\r\nHost: {authority}\r\n\
-         Authorization: Bearer {}\r\nAccept: application/json\r\nUser-Agent: quorumkv\r\n\r\n",
-        pod.namespace(),
-        pod.set(),
-        token.trim()
-    );
+    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}/scale", pod.namespace(), pod.set());
+    let bearer = format!("Bearer {}", token.trim());
+    let headers =
+        [("authorization", bearer.as_str()), ("accept", "application/json"), ("user-agent", "quorumkv")];
     let exchange = async {
         let stream = quorumkv_connect::connect_to_service(&host, port).await?;
-        let mut stream = tls.handshake(stream, &host, &[]).await?;
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut response = Vec::new();
-        match stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await {
-            // A proxy may close without TLS's notice. A truncated response does not parse.
-            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
-            Ok(_) | Err(_) => Ok(response),
-        }
+        let stream = tls.handshake(stream, &host, &[]).await?;
+        http_client::get(stream, &authority, &path, &headers, MAX_RESPONSE_BYTES).await
     };
-    parse_replicas(&timeout(REQUEST_TIMEOUT, exchange).await.map_err(io::Error::from)??)
+    let response = timeout(REQUEST_TIMEOUT, exchange).await.map_err(io::Error::from)??;
+    parse_replicas(response.status().as_u16(), response.body())
 }
 
 /// The replicas in an HTTP response of the API server.
 ///
 /// # Errors
 /// The response is a failure, or no complete scale.
-pub fn parse_replicas(response: &[u8]) -> Result<u8, ApiError> {
-    let response = String::from_utf8_lossy(response);
-    let (head, body) = response.split_once("\r\n\r\n").ok_or(ApiError::Malformed)?;
-    match head.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or(ApiError::Malformed)? {
+pub fn parse_replicas(status: u16, body: &[u8]) -> Result<u8, ApiError> {
+    match status {
         200 => {}
         code @ (401 | 403 | 404) => return Err(ApiError::Refused(code)),
         code => return Err(ApiError::Status(code)),
     }
-    let scale = serde_json::from_str::<Scale>(body).ok().filter(|scale| scale.kind == "Scale");
+    let scale = serde_json::from_slice::<Scale>(body).ok().filter(|scale| scale.kind == "Scale");
     let replicas = scale.ok_or(ApiError::Malformed)?.spec.replicas;
     u8::try_from(replicas)
         .ok()

@@ -84,7 +84,7 @@ fn a_leader_waits_for_a_successor_while_it_has_a_quorum() {
 
 #[test]
 fn only_a_complete_scale_gives_replicas() {
-    let parse = |code, body| parse_replicas(format!("HTTP/1.0 {code} X\r\nA: b\r\n\r\n{body}").as_bytes());
+    let parse = |code, body: &str| parse_replicas(code, body.as_bytes());
     assert_eq!(parse(200, r#"{"kind":"Scale","spec":{"replicas":5},"status":{"replicas":3}}"#).unwrap(), 5);
     assert_eq!(parse(200, r#"{"kind":"Scale","spec":{}}"#).unwrap(), 0);
     assert!(matches!(parse(200, r#"{"kind":"Scale","spec":{"replicas":259}}"#), Err(ApiError::TooMany(259))));
@@ -93,7 +93,7 @@ fn only_a_complete_scale_gives_replicas() {
     }
     assert!(matches!(parse(404, "{}"), Err(ApiError::Refused(404))));
     assert!(matches!(parse(429, "{}"), Err(ApiError::Status(429))));
-    assert!(matches!(parse_replicas(b"\xff"), Err(ApiError::Malformed)));
+    assert!(matches!(parse_replicas(200, b"\xff"), Err(ApiError::Malformed)));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! | accept or open a server's connections, plain or TLS on the same port | [`Security`], [`Stream`] |
 //! | tell a node from a user | [`Caller`] |
 //! | connect as a client | [`ClientTls`] |
+//! | read a page over HTTP or HTTPS | [`http_client`] |
 //! | check a password | [`scram`], [`Security::conclude_login`], [`Security::check_password`] |
 //! | refuse the requests of other web sites | [`origin`] |
 //! | record who did what | [`Security::audit`] |
@@ -23,6 +24,7 @@ mod failure;
 mod files;
 #[cfg(test)]
 mod fuzz;
+pub mod http_client;
 mod identity;
 mod inspection;
 mod log_limit;

@@ -4,16 +4,24 @@ use std::io;
 use std::time::Duration;
 
 use quorumkv_client::Endpoint;
+use quorumkv_secure::http_client;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The maximum size of a response in bytes.
-const MAX_ANSWER_BYTES: u64 = 16 << 20;
+const MAX_ANSWER_BYTES: usize = 16 << 20;
 
 /// Sends a request and reads the response until EOF. The error is a human-readable message.
 pub(super) async fn request(endpoint: &Endpoint, question: &str, time: Duration) -> Result<String, String> {
-    match timeout(time, exchange(endpoint, question)).await {
+    text_within(time, exchange(endpoint, question)).await
+}
+
+async fn text_within(
+    time: Duration,
+    answer: impl Future<Output = io::Result<Vec<u8>>>,
+) -> Result<String, String> {
+    match timeout(time, answer).await {
         Ok(Ok(answer)) => Ok(String::from_utf8_lossy(&answer).into_owned()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no response within {time:?}")),
@@ -24,21 +32,21 @@ async fn exchange(endpoint: &Endpoint, question: &str) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(endpoint.as_str()).await?;
     stream.write_all(question.as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer).await?;
+    stream.take(MAX_ANSWER_BYTES as u64).read_to_end(&mut answer).await?;
     Ok(answer)
 }
 
 /// The content at a path of an HTTP server.
 pub(super) async fn get(endpoint: &Endpoint, path: &str, time: Duration) -> Result<String, String> {
-    // An HTTP/1.0 response is not chunked, and ends when the connection closes.
-    let question = format!("GET {path} HTTP/1.0\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    let answer = request(endpoint, &question, time).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(|| format!("{path} is not served"))?;
-    let status = head.lines().next().unwrap_or_default();
-    if status.split_whitespace().nth(1) == Some("200") {
-        Ok(body.to_owned())
-    } else {
-        Err(format!("{path} returned {status}"))
+    text_within(time, fetch(endpoint, path)).await
+}
+
+async fn fetch(endpoint: &Endpoint, path: &str) -> io::Result<Vec<u8>> {
+    let stream = TcpStream::connect(endpoint.as_str()).await?;
+    let response = http_client::get(stream.into(), endpoint.as_str(), path, &[], MAX_ANSWER_BYTES).await?;
+    match response.status().as_u16() {
+        200 => Ok(response.into_body()),
+        _ => Err(io::Error::other(format!("{path} returned {}", response.status()))),
     }
 }
 
