@@ -65,7 +65,7 @@ async fn connect_and_handshake(
     let mut peer = Peer { stream, inbox: BytesMut::new() };
     let reply = match login {
         None => peer.exchange(&context.hello()).await?,
-        Some(login) => Box::pin(log_in(&mut peer, login, context)).await?,
+        Some((login, form)) => Box::pin(log_in(&mut peer, login, form, context)).await?,
     };
     let Extended::Base(HelloReply::Welcome(welcome)) = reply else { return Err(out_of_order()) };
     accept(&welcome, context)?;
@@ -76,7 +76,8 @@ async fn connect_and_handshake(
 /// Sends the Hello with a login. Returns the reply that follows the login.
 async fn log_in(
     peer: &mut Peer,
-    (login, form): (&Login, &Secret),
+    login: &Login,
+    form: &Secret,
     context: &Context,
 ) -> Result<AnyHelloReply, ConnectionFailure> {
     let (attempt, credentials) = login.begin(form, &peer.stream);

@@ -129,7 +129,7 @@ impl Cluster {
     /// # Errors
     /// It does not answer.
     pub async fn etcd_http(&self, i: usize, method: &str, path: &str, body: &str) -> Result<HttpAnswer> {
-        admin::request((self.etcd_port(i), self.tls.as_ref()), method, path, "*/*", body).await
+        admin::request(self.etcd_port(i), self.tls.as_ref(), method, path, "*/*", body).await
     }
 
     /// The [`etcd_url`](Self::etcd_url) of each node.
@@ -356,7 +356,7 @@ impl Cluster {
     /// # Errors
     /// It does not answer.
     pub async fn http(&self, i: usize, path: &str) -> Result<HttpAnswer> {
-        admin::request((self.nodes[i].admin_port.port(), self.tls.as_ref()), "GET", path, "*/*", "").await
+        admin::request(self.nodes[i].admin_port.port(), self.tls.as_ref(), "GET", path, "*/*", "").await
     }
 
     /// A metric of node `i` by its full name, summed over its labels; 0 if nothing was counted yet.

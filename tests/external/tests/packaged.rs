@@ -25,7 +25,8 @@ impl Server {
     pub(crate) async fn start(
         program: &str,
         arguments: impl FnOnce(&Path, &[u16]) -> Vec<String>,
-        (question, answer): (&str, &str),
+        question: &str,
+        answer: &str,
     ) -> Result<Self> {
         let ports = vec![ReservedPort::reserve()?, ReservedPort::reserve()?];
         let directory = tempfile::tempdir()?;

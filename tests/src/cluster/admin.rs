@@ -22,11 +22,12 @@ pub struct HttpAnswer {
 }
 
 pub(crate) async fn get(port: u16, path: &str, accept: &str) -> Result<HttpAnswer> {
-    request((port, None), "GET", path, accept, "").await
+    request(port, None, "GET", path, accept, "").await
 }
 
 pub(super) async fn request(
-    (port, tls): (u16, Option<&ClientTls>),
+    port: u16,
+    tls: Option<&ClientTls>,
     method: &str,
     path: &str,
     accept: &str,

@@ -48,14 +48,22 @@ fn verify(name: &str, bytes: &[u8]) -> Result<(), CertificateError> {
     authority_of(name).verify(&bytes.into(), &[], Purpose::Client, NOW).map(drop)
 }
 
-/// A handshake in memory, between two holders of a certificate and a key, who need not belong together.
+/// The samples of a certificate and a key, which need not belong together.
+#[derive(Clone, Copy)]
+struct Holder {
+    name: &'static str,
+    key: &'static str,
+}
+
+/// A handshake in memory.
 fn handshake(
     version: &'static SupportedProtocolVersion,
-    (client, client_key): (&str, &str),
-    (server, server_key): (&str, &str),
-    (host, hosts): (&'static str, HostRule),
+    client: Holder,
+    server: Holder,
+    host: &'static str,
+    hosts: HostRule,
 ) -> Result<(), Error> {
-    let identity = |name, key| {
+    let identity = |Holder { name, key }: Holder| {
         let key = algorithms::signing_key(&files::private_key(&sample(key)).unwrap()).unwrap();
         Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate(name)], key)))
     };
@@ -64,14 +72,14 @@ fn handshake(
         .with_protocol_versions(&[version])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ServerVerifier {
-            authorities: Some(authority_of(server)),
+            authorities: Some(authority_of(server.name)),
             hosts,
         }))
-        .with_client_cert_resolver(identity(client, client_key));
+        .with_client_cert_resolver(identity(client));
     let far = ServerConfig::builder_with_details(provider, Arc::new(Clock))
         .with_protocol_versions(&[version])?
-        .with_client_cert_verifier(Arc::new(ClientVerifier::new(authority_of(client))))
-        .with_cert_resolver(identity(server, server_key));
+        .with_client_cert_verifier(Arc::new(ClientVerifier::new(authority_of(client.name))))
+        .with_cert_resolver(identity(server));
     let mut from = Connection::from(ClientConnection::new(Arc::new(near), host.try_into().unwrap())?);
     let mut to = Connection::from(ServerConnection::new(Arc::new(far))?);
     while from.is_handshaking() || to.is_handshaking() {
@@ -117,21 +125,24 @@ fn what_cannot_be_verified_is_named() {
 
 #[test]
 fn a_handshake_proves_the_key_of_version_1_and_of_p521() {
-    let (old, any_host) = (("p256-directory", "p256.key"), ("kv1", HostRule::Nowhere));
+    let old = Holder { name: "p256-directory", key: "p256.key" };
     for (version, key) in [(&TLS12, "p521.key"), (&TLS13, "p521-sec1.key")] {
         files::certified_key(&sample("p521.pem"), &sample(key)).unwrap();
-        assert_eq!(handshake(version, old, ("p521", key), any_host), Ok(()));
-        let stolen = ("p384", "p256.key");
-        assert!(handshake(version, stolen, old, any_host).is_err());
-        assert!(handshake(version, old, stolen, any_host).is_err());
+        assert_eq!(handshake(version, old, Holder { name: "p521", key }, "kv1", HostRule::Nowhere), Ok(()));
+        let stolen = Holder { name: "p384", key: "p256.key" };
+        assert!(handshake(version, stolen, old, "kv1", HostRule::Nowhere).is_err());
+        assert!(handshake(version, old, stolen, "kv1", HostRule::Nowhere).is_err());
     }
 }
 
 #[test]
 fn only_libpq_takes_a_common_name_for_a_host() {
-    let old = ("p256-directory", "p256.key");
+    let old = Holder { name: "p256-directory", key: "p256.key" };
     let hosts = [("ann", HostRule::Libpq), ("bob", HostRule::Libpq), ("ann", HostRule::AlternativeNames)];
-    assert_eq!(hosts.map(|host| handshake(&TLS13, old, old, host).is_ok()), [true, false, false]);
+    assert_eq!(
+        hosts.map(|(host, rule)| handshake(&TLS13, old, old, host, rule).is_ok()),
+        [true, false, false]
+    );
 }
 
 #[test]

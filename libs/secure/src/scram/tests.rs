@@ -12,7 +12,8 @@ fn binding(byte: u8) -> Option<Binding> {
 fn log_in(
     hash: Hash,
     password: &str,
-    (of_client, of_server): (Option<Binding>, Option<Binding>),
+    of_client: Option<Binding>,
+    of_server: Option<Binding>,
     tamper: impl Fn(String) -> String,
 ) -> Result<(), ScramError> {
     let (client, first) = Client::begin(hash, "a,b=c", &Secret::new(password), of_client);
@@ -43,21 +44,21 @@ fn both_sides_reproduce_the_example_of_rfc_7677() {
 #[test]
 fn only_the_right_password_and_the_whole_proof_pass() {
     for hash in [Hash::Sha256, Hash::Sha512] {
-        assert_eq!(log_in(hash, "right", (None, None), |proof| proof), Ok(()));
-        assert_eq!(log_in(hash, "wrong", (None, None), |proof| proof), Err(ScramError::Proof));
+        assert_eq!(log_in(hash, "right", None, None, |proof| proof), Ok(()));
+        assert_eq!(log_in(hash, "wrong", None, None, |proof| proof), Err(ScramError::Proof));
         let empty = |proof: String| format!("{},p=", proof.rsplit_once(",p=").unwrap().0);
-        assert_eq!(log_in(hash, "right", (None, None), empty), Err(ScramError::Proof));
+        assert_eq!(log_in(hash, "right", None, None, empty), Err(ScramError::Proof));
         let other_nonce = |proof: String| proof.replace(",r=", ",r=x");
-        assert_eq!(log_in(hash, "right", (None, None), other_nonce), Err(ScramError::Malformed));
+        assert_eq!(log_in(hash, "right", None, None, other_nonce), Err(ScramError::Malformed));
     }
 }
 
 #[test]
 fn a_login_cannot_be_relayed_to_another_connection_or_downgraded() {
-    let bound = |ends| log_in(Hash::Sha256, "right", ends, |proof| proof);
-    assert_eq!(bound((binding(1), binding(1))), Ok(()));
-    assert_eq!(bound((binding(1), binding(2))), Err(ScramError::Binding));
-    assert_eq!(bound((binding(1), None)), Err(ScramError::Binding));
+    let bound = |of_client, of_server| log_in(Hash::Sha256, "right", of_client, of_server, |proof| proof);
+    assert_eq!(bound(binding(1), binding(1)), Ok(()));
+    assert_eq!(bound(binding(1), binding(2)), Err(ScramError::Binding));
+    assert_eq!(bound(binding(1), None), Err(ScramError::Binding));
     let misled = |offered: Option<Binding>| {
         let first = ClientFirst::parse(b"y,,n=,r=abc").unwrap();
         Server::begin(first, Verifier::new(Hash::Sha256, b"x", 1), offered.as_ref()).map(drop)

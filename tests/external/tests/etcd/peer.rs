@@ -34,7 +34,7 @@ impl Etcd {
             .chain(flags(&client))
             .collect()
         };
-        Ok(Self(Server::start("etcd", arguments, ("GET /health HTTP/1.0\r\n\r\n", "\"true\"")).await?))
+        Ok(Self(Server::start("etcd", arguments, "GET /health HTTP/1.0\r\n\r\n", "\"true\"").await?))
     }
 
     /// Where clients reach it, as `host:port`.

@@ -21,7 +21,7 @@ async fn start_redis(more: &[&str], answer: &str) -> Result<Server> {
             settings.into_iter().chain(["--appendfsync", "always", "--repl-diskless-sync-delay", "0"]);
         settings.chain(more.iter().copied()).map(str::to_owned).collect()
     };
-    Server::start("redis-server", arguments, ("INFO replication\r\nQUIT\r\n", answer)).await
+    Server::start("redis-server", arguments, "INFO replication\r\nQUIT\r\n", answer).await
 }
 
 fn lines(output: &Output) -> Result<Vec<Value>> {

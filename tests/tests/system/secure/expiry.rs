@@ -18,7 +18,8 @@ type Authority = CertifiedIssuer<'static, KeyPair>;
 
 /// Writes `NAME.pem` and `NAME.key`, and returns them as a client's.
 fn issue(
-    (authority, directory): (&Authority, &Path),
+    authority: &Authority,
+    directory: &Path,
     name: &str,
     hosts: &[&str],
     lifetime: Duration,
@@ -41,8 +42,7 @@ async fn expiry_ends_the_connection_of_a_user_but_not_that_of_a_node() -> Result
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = Authority::self_signed(params, KeyPair::generate()?)?;
     fs::write(directory.path().join("ca.pem"), authority.pem())?;
-    let pki = (&authority, directory.path());
-    issue(pki, "server", &["127.0.0.1"], Duration::from_hours(24))?;
+    issue(&authority, directory.path(), "server", &["127.0.0.1"], Duration::from_hours(24))?;
 
     let zookeeper = ZooKeeper::start(1)?;
     let mut builder = Cluster::builder().nodes(1).arg("--tls=require").arg("--login=require");
@@ -61,8 +61,8 @@ async fn expiry_ends_the_connection_of_a_user_but_not_that_of_a_node() -> Result
     let connect = async || -> Result<_> {
         tokio::net::TcpStream::connect(endpoint).await?;
         let lifetime = lifetime.replace(lifetime.get() + Duration::from_secs(1));
-        let node = issue(pki, "node", &["127.0.0.1"], lifetime)?;
-        let admin = issue(pki, "admin", &[], lifetime)?;
+        let node = issue(&authority, directory.path(), "node", &["127.0.0.1"], lifetime)?;
+        let admin = issue(&authority, directory.path(), "admin", &[], lifetime)?;
         Ok((Raw::open(endpoint, &node).await?, Raw::open(endpoint, &admin).await?, node))
     };
     let (mut node, mut user, node_tls) = wait_until(WAIT_TIMEOUT, "both are connected", connect).await?;

@@ -105,7 +105,7 @@ fn begin(user: &str, password: &str, binding: Option<Binding>) -> (Client, Hello
 }
 
 /// Takes a login up to its proof.
-async fn prove(raw: &mut Raw, (client, hello): (Client, Hello)) -> Result<(ServerProof, LoginProof)> {
+async fn prove(raw: &mut Raw, client: Client, hello: Hello) -> Result<(ServerProof, LoginProof)> {
     let AnyHelloReply::Extension(LoginReply::Challenge(challenge)) = raw.exchange(&hello).await? else {
         bail!("no challenge");
     };
@@ -117,8 +117,8 @@ async fn a_login_is_mutual(cluster: &Cluster, anonymous: &ClientTls) -> Result<(
     let mut refusals = Vec::new();
     for (user, password) in [("root", "not the password"), ("nobody", PASSWORD)] {
         let mut raw = Raw::connect(cluster.endpoint(0), Some(anonymous)).await?;
-        let login = begin(user, password, Binding::exporter(&raw.stream));
-        let (_, proof) = prove(&mut raw, login).await?;
+        let (client, hello) = begin(user, password, Binding::exporter(&raw.stream));
+        let (_, proof) = prove(&mut raw, client, hello).await?;
         let (code, message) = raw.refusal(&proof).await?;
         ensure!(code == ErrorCode::NotPermitted, "{message}");
         refusals.push(message.replace(user, "NAME"));
@@ -126,8 +126,8 @@ async fn a_login_is_mutual(cluster: &Cluster, anonymous: &ClientTls) -> Result<(
     ensure!(refusals[0] == refusals[1], "a refusal tells whether the user exists: {refusals:?}");
 
     let mut raw = Raw::connect(cluster.endpoint(0), Some(anonymous)).await?;
-    let login = begin("root", PASSWORD, Binding::exporter(&raw.stream));
-    let (expected, proof) = prove(&mut raw, login).await?;
+    let (client, hello) = begin("root", PASSWORD, Binding::exporter(&raw.stream));
+    let (expected, proof) = prove(&mut raw, client, hello).await?;
     let AnyHelloReply::Extension(LoginReply::Signature(signature)) = raw.exchange(&proof).await? else {
         bail!("no signature");
     };
@@ -140,7 +140,8 @@ async fn a_login_is_mutual(cluster: &Cluster, anonymous: &ClientTls) -> Result<(
 async fn a_login_cannot_be_relayed(cluster: &Cluster, anonymous: &ClientTls) -> Result<()> {
     let connect = async || Raw::connect(cluster.endpoint(1), Some(anonymous)).await;
     let (other, mut raw) = (connect().await?, connect().await?);
-    let (_, proof) = prove(&mut raw, begin("root", PASSWORD, Binding::exporter(&other.stream))).await?;
+    let (client, hello) = begin("root", PASSWORD, Binding::exporter(&other.stream));
+    let (_, proof) = prove(&mut raw, client, hello).await?;
     ensure!(raw.refusal(&proof).await?.0 == ErrorCode::NotPermitted);
     let (code, message) = connect().await?.refusal(&begin("root", PASSWORD, None).1).await?;
     ensure!(code == ErrorCode::NotPermitted && message.contains("tls-exporter"), "{message}");

@@ -13,7 +13,7 @@ use quorumkv_tests::zookeeper::ZooKeeper;
 use crate::secure::raw::Raw;
 
 /// Reloads all nodes, and waits until each accepts or refuses the administrator of `user`, who trusts `trusted`.
-async fn reload(cluster: &Cluster, (trusted, user): (&Certs, &Certs), is_accepted: bool) -> Result<()> {
+async fn reload(cluster: &Cluster, trusted: &Certs, user: &Certs, is_accepted: bool) -> Result<()> {
     let identity = (user.admin().join("cert.pem"), user.admin().join("key.pem"));
     let tls = ClientTls::new(Trust::Authority(trusted.ca()), Some(identity))?;
     for i in cluster.running() {
@@ -43,7 +43,7 @@ async fn a_new_authority_needs_no_restart() -> Result<()> {
         let both = [fs::read(folder.join(file))?, fs::read(new.node().join(file))?].concat();
         fs::write(folder.join(file), both)?;
     }
-    reload(&cluster, (&old, &new), true).await?;
+    reload(&cluster, &old, &new, true).await?;
 
     // Until the key that fits has arrived too, the nodes keep the old pair.
     install(&["cert.pem"])?;
@@ -53,14 +53,14 @@ async fn a_new_authority_needs_no_restart() -> Result<()> {
         Ok(())
     };
     wait_until(WAIT_TIMEOUT, "the key that does not fit is logged", has_complained).await?;
-    reload(&cluster, (&old, &old), true).await?;
+    reload(&cluster, &old, &old, true).await?;
     install(&["key.pem"])?;
-    reload(&cluster, (&new, &new), true).await?;
+    reload(&cluster, &new, &new, true).await?;
     load.progress(5).await?;
     let record = load.stop().await?;
 
     install(&["ca.pem", "client-ca.pem"])?;
-    reload(&cluster, (&new, &old), false).await?;
+    reload(&cluster, &new, &old, false).await?;
     cluster.use_certs(&new)?;
     // Only now are links opened with the new certificates.
     cluster.stop(&[0]).await?;

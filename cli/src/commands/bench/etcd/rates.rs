@@ -34,7 +34,8 @@ impl Bench<'_> {
                 let (mut latencies, mut sent) = (Vec::new(), Instant::now());
                 while sent < end {
                     let chosen = fastrand::usize(..keys.len());
-                    request(&connection, load, &mut keys[chosen], value_size).await?;
+                    let (key, revision) = &mut keys[chosen];
+                    request(&connection, load, key, revision, value_size).await?;
                     let now = Instant::now();
                     if (begin..end).contains(&now) {
                         latencies.push(u32::try_from((now - sent).as_micros()).unwrap_or(u32::MAX));
@@ -57,7 +58,8 @@ impl Bench<'_> {
 async fn request(
     connection: &Client,
     load: EtcdLoad,
-    (key, revision): &mut (Bytes, i64),
+    key: &Bytes,
+    revision: &mut i64,
     value_size: usize,
 ) -> Result<(), Failure> {
     if load == EtcdLoad::Put {

@@ -9,12 +9,8 @@ use crate::settings::{Mode, Settings};
 
 pub(super) const YEAR: i64 = 365 * 86_400;
 
-pub(super) fn settings(
-    (cert, key): (PathBuf, PathBuf),
-    nodes: &Pki,
-    users: &Pki,
-    names: &[&str],
-) -> Settings {
+pub(super) fn settings(identity: (PathBuf, PathBuf), nodes: &Pki, users: &Pki, names: &[&str]) -> Settings {
+    let (cert, key) = identity;
     Settings {
         tls: Mode::Require,
         cert: Some(cert),

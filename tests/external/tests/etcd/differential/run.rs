@@ -221,7 +221,7 @@ impl Server {
         let node = self.watches.node().filter(|_| transport == Transport::Grpc).unwrap_or(node);
         self.catch_up(node).await?;
         let (port, sent) = (&self.ports[node % self.ports.len()], self.translate(request));
-        self.watches.create((port, node), transport, request, sent).await
+        self.watches.create(port, node, transport, request, sent).await
     }
 
     async fn caught_up_watches(&mut self) -> Result<&mut Watches> {

@@ -54,7 +54,8 @@ impl Watches {
     /// Creates a watch, and returns the answer. `sent` is `request` with this server's revisions.
     pub(super) async fn create(
         &mut self,
-        (port, node): (&Port, usize),
+        port: &Port,
+        node: usize,
         transport: Transport,
         request: &Value,
         sent: Value,
