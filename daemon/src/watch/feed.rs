@@ -166,7 +166,7 @@ fn deliver_from_history(
     out: &mut Output,
 ) -> Result<(), HistoryError> {
     let view = node.state().reader();
-    let result = lock(stream).deliver(read, &StoredHistory(&view), out);
+    let result = stream.lock().deliver(read, &StoredHistory(&view), out);
     if let Err(HistoryError::Unreadable(error)) = &result {
         unreadable(node, error, view.database());
     }
