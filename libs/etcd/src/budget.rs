@@ -9,32 +9,32 @@ use tokio::sync::Notify;
 
 /// A number of bytes for a node, or for one of its connections.
 ///
-/// One share at a time may overdraw a budget, by any amount. So a message that is larger than the budget still
-/// gets through, and the holders of shares cannot all wait for each other.
+/// One charge at a time may overdraw a budget, by any amount. So a message that is larger than the budget still
+/// gets through, and the holders of charges cannot all wait for each other.
 #[derive(Debug)]
 pub(crate) struct Budget {
     limit: usize,
     used: AtomicUsize,
     overdrawn: AtomicBool,
-    /// Shares wait in order, so that a release wakes only the first.
+    /// Charges wait in order, so that a release wakes only the first.
     queue: tokio::sync::Mutex<()>,
     awaited: AtomicBool,
     released: Notify,
     refused: Mutex<Option<Instant>>,
 }
 
-/// The budgets of a connection and of its node, from both of which each share is taken.
+/// The budgets of a connection and of its node, from both of which each charge is taken.
 #[derive(Debug)]
 pub(crate) struct Account([Arc<Budget>; 2]);
 
 /// Reserved memory. Dropping it releases it.
 #[derive(Debug)]
-pub struct Share {
+pub struct Charge {
     account: Arc<Account>,
     parts: [Part; 2],
 }
 
-/// What a share holds of one budget.
+/// What a charge holds of one budget.
 #[derive(Debug, Default)]
 struct Part {
     /// The bytes within the limit.
@@ -55,13 +55,13 @@ impl Budget {
         })
     }
 
-    /// Whether a share is waiting, or one was refused within this time.
+    /// Whether a charge is waiting, or one was refused within this time.
     pub(crate) fn is_short(&self, within: Duration) -> bool {
         let refused = *self.refused.lock();
         self.awaited.load(SeqCst) || refused.is_some_and(|at| at.elapsed() < within)
     }
 
-    /// Small shares have a quarter more, so that they do not queue behind large ones.
+    /// Small charges have a quarter more, so that they do not queue behind large ones.
     const fn limit_for(&self, bytes: usize) -> usize {
         if bytes <= self.limit / 128 { self.limit.saturating_add(self.limit / 4) } else { self.limit }
     }
@@ -78,7 +78,7 @@ impl Budget {
         if self.overdrawn.swap(true, SeqCst) {
             return false;
         }
-        // The overdraft covers the whole share, which leaves the limit to smaller ones.
+        // The overdraft covers the whole charge, which leaves the limit to smaller ones.
         self.lower(part, 0);
         part.overdraft = true;
         true
@@ -113,7 +113,7 @@ impl Budget {
         }
     }
 
-    /// An overdraft ends only when the share is lowered to nothing.
+    /// An overdraft ends only when the charge is lowered to nothing.
     fn lower(&self, part: &mut Part, bytes: usize) {
         if part.overdraft && bytes == 0 {
             part.overdraft = false;
@@ -135,8 +135,8 @@ impl Account {
         Arc::new(Self([Budget::new(limit), Arc::clone(node)]))
     }
 
-    pub(crate) fn share(self: &Arc<Self>) -> Share {
-        Share { account: Arc::clone(self), parts: Default::default() }
+    pub(crate) fn charge(self: &Arc<Self>) -> Charge {
+        Charge { account: Arc::clone(self), parts: Default::default() }
     }
 
     /// Waits until the connection's own budget could give so many bytes.
@@ -147,14 +147,14 @@ impl Account {
     }
 }
 
-impl Share {
-    /// Raises the share to `bytes` in all, unless other calls have the memory.
+impl Charge {
+    /// Raises the charge to `bytes` in all, unless other calls have the memory.
     #[must_use]
     pub fn try_raise(&mut self, bytes: usize) -> bool {
         self.parts().all(|(budget, part)| budget.try_raise(part, bytes))
     }
 
-    /// Raises the share to `bytes` in all. If it has to wait, it holds nothing of the node's budget meanwhile.
+    /// Raises the charge to `bytes` in all. If it has to wait, it holds nothing of the node's budget meanwhile.
     pub(crate) async fn raise(&mut self, bytes: usize) {
         if self.try_raise(bytes) {
             return;
@@ -165,7 +165,7 @@ impl Share {
         }
     }
 
-    /// Sets the share to the size of something that exists already, for which waiting would save nothing. To that
+    /// Sets the charge to the size of something that exists already, for which waiting would save nothing. To that
     /// end it may fill a budget to twice its limit.
     pub(crate) fn try_settle(&mut self, bytes: usize) -> bool {
         self.lower(bytes);
@@ -183,7 +183,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for Charge {
     fn drop(&mut self) {
         self.lower(0);
     }
@@ -197,13 +197,13 @@ mod tests {
 
     use super::*;
 
-    fn take(account: &Arc<Account>, bytes: usize) -> Option<Share> {
-        let mut share = account.share();
-        share.try_raise(bytes).then_some(share)
+    fn take(account: &Arc<Account>, bytes: usize) -> Option<Charge> {
+        let mut charge = account.charge();
+        charge.try_raise(bytes).then_some(charge)
     }
 
     #[test]
-    fn one_share_may_have_any_size_and_leaves_the_limit_to_others() {
+    fn one_charge_may_have_any_size_and_leaves_the_limit_to_others() {
         let account = Account::new(10, &Budget::new(100));
         let mut large = take(&account, 8).unwrap();
         assert!(large.try_raise(1_000));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn small_shares_pass_when_large_ones_have_filled_the_budget() {
+    fn small_charges_pass_when_large_ones_have_filled_the_budget() {
         let account = Account::new(usize::MAX, &Budget::new(1_280));
         let _large = [1_280, 5_000].map(|bytes| take(&account, bytes).unwrap());
         assert!(take(&account, 11).is_none());
@@ -232,10 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn a_waiting_share_gets_the_next_overdraft() {
+    fn a_waiting_charge_gets_the_next_overdraft() {
         let account = Account::new(10, &Budget::new(usize::MAX));
-        let (held, mut share) = (take(&account, 20), account.share());
-        let mut raised = pin!(share.raise(30));
+        let (held, mut charge) = (take(&account, 20), account.charge());
+        let mut raised = pin!(charge.raise(30));
         assert!(raised.as_mut().now_or_never().is_none());
         drop(held);
         assert!(take(&account, 20).is_none());
@@ -245,8 +245,8 @@ mod tests {
     #[test]
     fn what_exists_already_may_fill_twice_the_limit() {
         let account = Account::new(10, &Budget::new(usize::MAX));
-        let (_overdraft, mut share) = (take(&account, 20), account.share());
-        assert!(share.try_settle(20) && !share.try_settle(21));
-        assert!(share.try_settle(4) && take(&account, 6).is_some() && take(&account, 7).is_none());
+        let (_overdraft, mut charge) = (take(&account, 20), account.charge());
+        assert!(charge.try_settle(20) && !charge.try_settle(21));
+        assert!(charge.try_settle(4) && take(&account, 6).is_some() && take(&account, 7).is_none());
     }
 }

@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 
-pub use crate::budget::Share;
+pub use crate::budget::Charge;
 use crate::budget::{Account, Budget};
 use crate::login::Origin;
 use crate::status::Status;
@@ -24,7 +24,7 @@ pub struct Call {
     /// `None` for a call of the node itself, which nothing restricts.
     pub(crate) origin: Option<Origin>,
     account: Arc<Account>,
-    held: Mutex<Option<Share>>,
+    held: Mutex<Option<Charge>>,
 }
 
 /// The messages from the client of a stream.
@@ -61,31 +61,31 @@ impl Call {
         Self { deadline, requires_leader, origin, account, held: Mutex::new(None) }
     }
 
-    /// An empty share of the memory for responses, to raise while a large one is built.
+    /// An empty charge on the memory for responses, to raise while a large one is built.
     #[must_use]
-    pub fn share(&self) -> Share {
-        self.account.share()
+    pub fn charge(&self) -> Charge {
+        self.account.charge()
     }
 
-    /// Waits for a share of the memory for responses. Drop any other share first.
+    /// Waits for a charge on the memory for responses. Drop any other charge first.
     ///
     /// # Errors
     /// The deadline has passed.
-    pub async fn reserve(&self, bytes: usize) -> Result<Share, Status> {
-        let mut share = self.share();
-        if !share.try_raise(bytes) {
-            let raised = tokio::time::timeout_at(self.deadline.into(), share.raise(bytes)).await;
+    pub async fn reserve(&self, bytes: usize) -> Result<Charge, Status> {
+        let mut charge = self.charge();
+        if !charge.try_raise(bytes) {
+            let raised = tokio::time::timeout_at(self.deadline.into(), charge.raise(bytes)).await;
             raised.map_err(|_| Status::TOO_MANY_REQUESTS)?;
         }
-        Ok(share)
+        Ok(charge)
     }
 
-    /// Keeps the share for the response of a unary call until that is written. It replaces an earlier one.
-    pub fn hold(&self, share: Share) {
-        *self.held.lock() = Some(share);
+    /// Keeps the charge for the response of a unary call until that is written. It replaces an earlier one.
+    pub fn hold(&self, charge: Charge) {
+        *self.held.lock() = Some(charge);
     }
 
-    pub(crate) fn take_held(&mut self) -> Option<Share> {
+    pub(crate) fn take_held(&mut self) -> Option<Charge> {
         self.held.get_mut().take()
     }
 }

@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::connection::{Connection, Slot};
 use super::limits::FREE_BYTES;
-use crate::budget::Share;
+use crate::budget::Charge;
 use crate::grpc;
 use crate::messages::Message;
 use crate::status::{Code, Status};
@@ -38,7 +38,7 @@ pub(super) enum Encoding {
 pub(super) struct Chunk {
     data: Bytes,
     owner: Owner,
-    _share: Option<Share>,
+    _charge: Option<Charge>,
 }
 
 pub(super) enum Owner {
@@ -55,18 +55,18 @@ pub(super) struct Backlog {
 }
 
 impl Chunk {
-    pub(super) fn of_call(data: Bytes, slot: Slot, share: Option<Share>) -> Self {
-        Self::new(data, Owner::Call(slot), share)
+    pub(super) fn of_call(data: Bytes, slot: Slot, charge: Option<Charge>) -> Self {
+        Self::new(data, Owner::Call(slot), charge)
     }
 
-    pub(super) fn of_stream(data: Bytes, backlog: &Arc<Backlog>, share: Option<Share>) -> Self {
+    pub(super) fn of_stream(data: Bytes, backlog: &Arc<Backlog>, charge: Option<Charge>) -> Self {
         let bytes = data.len() + OVERHEAD_BYTES;
         backlog.bytes.fetch_add(bytes, Relaxed);
-        Self::new(data, Owner::Stream(Arc::clone(backlog), bytes), share)
+        Self::new(data, Owner::Stream(Arc::clone(backlog), bytes), charge)
     }
 
-    fn new(data: Bytes, owner: Owner, share: Option<Share>) -> Self {
-        let chunk = Self { data, owner, _share: share };
+    fn new(data: Bytes, owner: Owner, charge: Option<Charge>) -> Self {
+        let chunk = Self { data, owner, _charge: charge };
         chunk.connection().queued.fetch_add(chunk.data.len(), Relaxed);
         chunk
     }
@@ -147,13 +147,17 @@ impl Encoding {
     }
 }
 
-/// Makes a share, which is made if it is needed, cover the bytes of a response.
-pub(super) fn settle(share: &mut Option<Share>, connection: &Connection, bytes: usize) -> Result<(), Status> {
-    if share.is_none() && bytes <= FREE_BYTES {
+/// Makes a charge, which is made if it is needed, cover the bytes of a response.
+pub(super) fn settle(
+    charge: &mut Option<Charge>,
+    connection: &Connection,
+    bytes: usize,
+) -> Result<(), Status> {
+    if charge.is_none() && bytes <= FREE_BYTES {
         return Ok(());
     }
     // A write may have been applied by now, and any other error would say that it was not.
-    let settled = share.get_or_insert_with(|| connection.responses.share()).try_settle(bytes);
+    let settled = charge.get_or_insert_with(|| connection.responses.charge()).try_settle(bytes);
     if settled { Ok(()) } else { Err(Status::OUTCOME_UNKNOWN) }
 }
 

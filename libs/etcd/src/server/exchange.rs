@@ -116,20 +116,20 @@ impl Exchange {
     /// The reply of a unary call.
     pub(super) async fn reply(self, outcome: Result<impl Message, Status>) -> Reply {
         let Self { mut context, inbox, slot } = self;
-        let (encoding, mut share) = (context.metadata.encoding, context.call.take_held());
+        let (encoding, mut charge) = (context.metadata.encoding, context.call.take_held());
         let encoded = async {
             let response = outcome?;
             let length = response.encoded_len();
-            settle(&mut share, &slot.connection, length)?;
+            settle(&mut charge, &slot.connection, length)?;
             let data = encoding.encode(response, length, ["", ""]).await?;
-            settle(&mut share, &slot.connection, data.len()).map(|()| data)
+            settle(&mut charge, &slot.connection, data.len()).map(|()| data)
         };
         let encoded = encoded.await;
         drop(inbox);
         match (context.conclude(encoded), encoding) {
-            (Ok(data), Encoding::Grpc) => Reply::Grpc(Ok(Chunk::of_call(data, slot, share))),
+            (Ok(data), Encoding::Grpc) => Reply::Grpc(Ok(Chunk::of_call(data, slot, charge))),
             (Ok(data), Encoding::Json) => {
-                Reply::Http(StatusCode::OK, gateway::CONTENT_TYPE, Chunk::of_call(data, slot, share))
+                Reply::Http(StatusCode::OK, gateway::CONTENT_TYPE, Chunk::of_call(data, slot, charge))
             }
             (Err(status), _) => Reply::error(encoding, status, slot),
         }

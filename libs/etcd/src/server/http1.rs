@@ -39,7 +39,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE)
         .max_buf_size(4 * HEADER_BYTES)
-        // Otherwise it copies each chunk, whose share would be released before it is written.
+        // Otherwise it copies each chunk, whose charge would be released before it is written.
         .writev(true)
         .serve_connection(TokioIo::new(transport), service);
     let mut served = pin!(served);

@@ -83,7 +83,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     .await
 }
 
-/// Queues the reply, unless the client resets the stream first. `h2` may hold all of it: a chunk keeps its share.
+/// Queues the reply, unless the client resets the stream first. `h2` may hold all of it: a chunk keeps its charge.
 async fn answer(
     mut reply: BoxFuture<'static, Reply>,
     mut respond: SendResponse<Chunk>,

@@ -23,7 +23,7 @@ use super::chunk::Encoding;
 use super::connection::Connection;
 use super::decode::Decoder;
 use super::limits::{FREE_BYTES, LOGIN_BYTES, MIN_BYTES_PER_SECOND, SKIP_TIMEOUT, WINDOW_BYTES};
-use crate::budget::Share;
+use crate::budget::Charge;
 use crate::call::Requests;
 use crate::messages::Rpc;
 use crate::status::{Code, Status};
@@ -47,7 +47,7 @@ pub(super) struct Inbox {
     decoded: usize,
     /// The bytes that the body may still have.
     allowance: usize,
-    share: Option<Share>,
+    charge: Option<Charge>,
     turn: Turn,
     /// Runs while the inbox holds memory and nothing is consumed.
     stall: Option<Pin<Box<Sleep>>>,
@@ -56,7 +56,7 @@ pub(super) struct Inbox {
 #[derive(Default)]
 struct Batch<T> {
     requests: VecDeque<T>,
-    _share: Option<Share>,
+    _charge: Option<Charge>,
 }
 
 /// The right to receive a message that is longer than the window.
@@ -75,7 +75,7 @@ impl Inbox {
             withheld: 0,
             decoded: 0,
             allowance: usize::MAX,
-            share: None,
+            charge: None,
             turn: Turn::None,
             stall: None,
         }
@@ -156,13 +156,13 @@ impl Inbox {
         }
         let bytes = std::mem::take(&mut self.decoded);
         (self.turn, self.stall) = (Turn::None, None);
-        self.share.take_if(|_| self.decoder.buffered() <= FREE_BYTES);
+        self.charge.take_if(|_| self.decoder.buffered() <= FREE_BYTES);
         self.count()?;
-        let mut share = (bytes > FREE_BYTES).then(|| self.connection.requests.share());
-        if share.as_mut().is_some_and(|share| !share.try_raise(bytes)) {
+        let mut charge = (bytes > FREE_BYTES).then(|| self.connection.requests.charge());
+        if charge.as_mut().is_some_and(|charge| !charge.try_raise(bytes)) {
             return Poll::Ready(Err(Status::TOO_MANY_REQUESTS));
         }
-        Poll::Ready(Ok(Some(Batch { requests, _share: share })))
+        Poll::Ready(Ok(Some(Batch { requests, _charge: charge })))
     }
 
     /// The next message, or `None` at the end of the body. With `discard`, all up to there is dropped.
@@ -238,18 +238,18 @@ impl Inbox {
             self.turn = Turn::None;
         }
         let bytes = self.decoder.buffered() + self.decoded;
-        if self.share.is_none() && bytes <= FREE_BYTES {
+        if self.charge.is_none() && bytes <= FREE_BYTES {
             return Ok(());
         }
-        let share = self.share.get_or_insert_with(|| self.connection.requests.share());
-        share.lower(bytes);
-        if share.try_raise(bytes) { Ok(()) } else { Err(Status::TOO_MANY_REQUESTS) }
+        let charge = self.charge.get_or_insert_with(|| self.connection.requests.charge());
+        charge.lower(bytes);
+        if charge.try_raise(bytes) { Ok(()) } else { Err(Status::TOO_MANY_REQUESTS) }
     }
 
     /// Ready when the inbox has held memory for a while, and other connections need it.
     fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let server = &self.connection.server;
-        while self.share.is_some() {
+        while self.charge.is_some() {
             ready!(self.stall.get_or_insert_with(|| Box::pin(sleep(server.limits.stall))).as_mut().poll(cx));
             if server.requests.is_short(server.limits.stall) {
                 return Poll::Ready(Status::TOO_MANY_REQUESTS);

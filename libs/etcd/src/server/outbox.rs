@@ -49,13 +49,13 @@ impl Outbox {
     async fn push(&self, message: impl Message) -> Result<(), Status> {
         let backlog = self.drained().await;
         let (connection, length) = (&self.backlog.slot.connection, message.encoded_len());
-        let mut share = None;
+        let mut charge = None;
         if backlog + length + OVERHEAD_BYTES > FREE_BYTES {
-            share.insert(connection.responses.share()).raise(length + OVERHEAD_BYTES).await;
+            charge.insert(connection.responses.charge()).raise(length + OVERHEAD_BYTES).await;
         }
         let data = self.encoding.encode(message, length, gateway::RESULT_LINE).await?;
-        settle(&mut share, connection, data.len() + OVERHEAD_BYTES)?;
-        self.queue.lock().push_back(Chunk::of_stream(data, &self.backlog, share));
+        settle(&mut charge, connection, data.len() + OVERHEAD_BYTES)?;
+        self.queue.lock().push_back(Chunk::of_stream(data, &self.backlog, charge));
         Ok(())
     }
 

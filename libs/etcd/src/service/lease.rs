@@ -141,17 +141,17 @@ impl Service {
         call: &Call,
         _: LeaseLeasesRequest,
     ) -> Result<LeaseLeasesResponse, Status> {
-        let (mut all, mut next, mut share) = (Vec::<lease::LeaseStatus>::new(), Some(1), call.share());
+        let (mut all, mut next, mut charge) = (Vec::<lease::LeaseStatus>::new(), Some(1), call.charge());
         while let Some(from) = next {
             let query = LeaseQuery::List { from: LeaseId::new(from), limit: u32::MAX };
             let page = self.query_leases(call, query, call.deadline).await?;
             next = page.leases.last().filter(|_| page.more).and_then(|last| last.id.get().checked_add(1));
             all.extend(page.leases);
-            if next.is_some() && !share.try_raise(size_of_val(all.as_slice())) {
+            if next.is_some() && !charge.try_raise(size_of_val(all.as_slice())) {
                 return Err(Status::TOO_MANY_REQUESTS);
             }
         }
-        call.hold(share);
+        call.hold(charge);
         all.sort_by_key(|status| status.remaining_ms);
         let leases = all.iter().map(|status| LeaseStatus { id: status.id.get().cast_signed() }).collect();
         Ok(LeaseLeasesResponse { header: Some(self.present_header()), leases })

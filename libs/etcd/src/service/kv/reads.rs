@@ -6,7 +6,7 @@ use quorumkv_protocol::Version;
 use tokio::sync::oneshot;
 
 use super::after_commit;
-use crate::call::{Call, Share};
+use crate::call::{Call, Charge};
 use crate::messages::KeyValue;
 use crate::service::Service;
 use crate::status::{Code, Status};
@@ -15,9 +15,9 @@ use crate::store::View;
 /// The most single keys that are read in the task of a call.
 const MAX_INLINE_KEYS: usize = 8;
 
-/// A share grows by this much at least, and a smaller response takes none. With its encoding, such a response is
+/// A charge grows by this much at least, and a smaller response takes none. With its encoding, such a response is
 /// within what the server leaves to each call.
-const SHARE_STEP: usize = 3 << 10;
+const CHARGE_STEP: usize = 3 << 10;
 
 /// gRPC's limit for a response. A read ends there, and does not first collect what cannot be sent.
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
@@ -31,7 +31,7 @@ pub(crate) struct Cost(usize);
 
 /// The memory of a response that is being built.
 pub(crate) struct Memory {
-    share: Share,
+    charge: Charge,
     used: usize,
     granted: usize,
     limit: usize,
@@ -55,8 +55,8 @@ impl std::ops::AddAssign for Cost {
 }
 
 impl Memory {
-    pub(crate) const fn new(share: Share) -> Self {
-        Self { share, used: 0, granted: SHARE_STEP, limit: MAX_RESPONSE_BYTES }
+    pub(crate) const fn new(charge: Charge) -> Self {
+        Self { charge, used: 0, granted: CHARGE_STEP, limit: MAX_RESPONSE_BYTES }
     }
 
     /// Lowers the limit.
@@ -84,10 +84,10 @@ impl Memory {
         }
         self.used += bytes;
         if self.is_exceeded() {
-            if !self.share.try_raise(self.used + SHARE_STEP) {
+            if !self.charge.try_raise(self.used + CHARGE_STEP) {
                 return Err(Status::TOO_MANY_REQUESTS);
             }
-            self.granted = self.used + SHARE_STEP;
+            self.granted = self.used + CHARGE_STEP;
         }
         Ok(())
     }
@@ -103,13 +103,13 @@ impl Memory {
 
 /// Keeps memory for a response that is built already, unless other calls have it.
 pub(super) fn try_hold(call: &Call, bytes: usize) -> bool {
-    if bytes <= SHARE_STEP {
+    if bytes <= CHARGE_STEP {
         return true;
     }
-    let mut share = call.share();
-    let is_granted = share.try_raise(bytes);
+    let mut charge = call.charge();
+    let is_granted = charge.try_raise(bytes);
     if is_granted {
-        call.hold(share);
+        call.hold(charge);
     }
     is_granted
 }
@@ -147,7 +147,7 @@ impl Service {
     {
         // After the view was taken, so that it has nothing from after a revocation.
         self.recheck(call)?;
-        let (read, mut memory) = (Arc::new((view, job)), Memory::new(call.share()));
+        let (read, mut memory) = (Arc::new((view, job)), Memory::new(call.charge()));
         let is_short = cost.0 <= MAX_INLINE_KEYS;
         let is_inline = cost == Cost::NOTHING || (is_short && self.store.fits_cache());
         loop {
@@ -166,13 +166,13 @@ impl Service {
                 receiver.await.map_err(|_| Status::STOPPED)?
             };
             if !spent.is_exceeded() {
-                call.hold(spent.share);
+                call.hold(spent.charge);
                 return result;
             }
             let wanted = 2 * spent.used;
             drop((result, spent));
-            // The share of an earlier read of this call could be the one that it would wait for.
-            call.hold(call.share());
+            // The charge of an earlier read of this call could be the one that it would wait for.
+            call.hold(call.charge());
             memory = Memory::new(call.reserve(wanted).await?);
         }
     }

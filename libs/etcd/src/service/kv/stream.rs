@@ -67,7 +67,7 @@ impl Service {
                 ControlFlow::Continue(next) => {
                     rest = next;
                     responses.send(chunk(RangeResponse { kvs, ..RangeResponse::default() })).await?;
-                    call.hold(call.share());
+                    call.hold(call.charge());
                 }
                 ControlFlow::Break(beyond) => {
                     let (header, count) =

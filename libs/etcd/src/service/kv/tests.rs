@@ -93,7 +93,7 @@ impl View for Snapshot {
 }
 
 fn memory() -> Memory {
-    Memory::new(Call::new(Instant::now()).share())
+    Memory::new(Call::new(Instant::now()).charge())
 }
 
 /// etcd's steps, one after the other: fetch, filter, sort, cut.
@@ -274,12 +274,12 @@ fn a_range_sees_the_changes_of_its_transaction() {
 #[test]
 fn a_sorted_range_keeps_no_more_than_its_limit_needs() {
     let account = Account::new(0, &Budget::new(0));
-    let mut other = account.share();
-    assert!(other.try_raise(1), "it takes the overdraft, so that no other share can grow");
+    let mut other = account.charge();
+    assert!(other.try_raise(1), "it takes the overdraft, so that no other charge can grow");
     let snapshot = Snapshot::new(1000);
     let range = |limit| {
         let request = RangeRequest { limit, sort_order: 2, sort_target: 4, ..RangeRequest::all() };
-        read_range(&request, &Keys::new(&snapshot), &Counts::default(), &mut Memory::new(account.share()))
+        read_range(&request, &Keys::new(&snapshot), &Counts::default(), &mut Memory::new(account.charge()))
     };
     assert_eq!(range(10).map(|response| response.kvs.len()), Ok(10));
     assert_eq!(range(0), Err(Status::TOO_MANY_REQUESTS));
@@ -324,7 +324,7 @@ fn nested_transactions_share_the_limit_of_operations() {
 
 #[test]
 fn the_limit_for_transactions_does_not_raise_that_of_a_small_node() {
-    let mut memory = Memory::new(Call::new(Instant::now()).share());
+    let mut memory = Memory::new(Call::new(Instant::now()).charge());
     let refusal = memory.limited_to(32 << 20).limited_to(256 << 20).take(33 << 20).unwrap_err();
     assert_eq!(refusal.message, "kvd: the response exceeds 32 MiB: read the keys in pages");
 }

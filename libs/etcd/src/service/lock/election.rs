@@ -180,8 +180,8 @@ impl Observer<'_> {
             return Ok(());
         }
         self.service.recheck(self.call)?;
-        let mut share = self.call.share();
-        if leader.value.len() > SMALL_VALUE && !share.try_raise(leader.value.len()) {
+        let mut charge = self.call.charge();
+        if leader.value.len() > SMALL_VALUE && !charge.try_raise(leader.value.len()) {
             return Err(Status::TOO_MANY_REQUESTS);
         }
         self.responses

@@ -23,7 +23,7 @@ use self::answers::Events;
 use self::watches::{Watches, span_of};
 use super::Service;
 use crate::budget::{Account, Budget};
-use crate::call::{Call, Requests, Responses, Share};
+use crate::call::{Call, Charge, Requests, Responses};
 use crate::login::Need;
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{ResponseHeader, WatchRequest, WatchResponse};
@@ -59,7 +59,7 @@ struct Session<'a> {
     responses: &'a mut Responses<WatchResponse>,
     watches: Watches,
     /// The memory of a revision that is being assembled.
-    assembly: Option<Share>,
+    assembly: Option<Charge>,
     unsent: Option<Unsent>,
     served: usize,
     /// The rights with which all watches were last checked, if the client has restricted ones.
@@ -70,7 +70,7 @@ struct Session<'a> {
 struct Unsent {
     bytes: usize,
     stalled_at: Instant,
-    share: Option<Share>,
+    charge: Option<Charge>,
 }
 
 impl Default for StalledMemory {
@@ -237,7 +237,7 @@ impl Session<'_> {
         }
         let batch = self.watches.read().await?;
         let bytes = self.watches.held_bytes() + batch.iter().map(answers::batch_bytes).sum::<usize>();
-        self.unsent = Some(Unsent { bytes, stalled_at: Instant::now() + STALLED_AFTER, share: None });
+        self.unsent = Some(Unsent { bytes, stalled_at: Instant::now() + STALLED_AFTER, charge: None });
         // The connection may need that memory for the answers.
         self.assembly = None;
         // After the read, so that the batch has no event from after a revocation that this misses.
@@ -264,7 +264,7 @@ impl Session<'_> {
         self.send(canceled).await?;
         self.unsent = None;
         let held = self.watches.held_bytes();
-        if held > 0 && !self.assembly.insert(self.call.share()).try_raise(held) {
+        if held > 0 && !self.assembly.insert(self.call.charge()).try_raise(held) {
             return Err(out_of_memory());
         }
         Ok(())
@@ -277,9 +277,9 @@ impl Session<'_> {
             yield_now().await;
         }
         for mut answer in answers {
-            if let Some(unsent @ Unsent { share: None, .. }) = &mut self.unsent
+            if let Some(unsent @ Unsent { charge: None, .. }) = &mut self.unsent
                 && timeout_at(unsent.stalled_at.into(), self.responses.ready()).await.is_err()
-                && !unsent.share.insert(self.service.stalled_watches.0.share()).try_raise(unsent.bytes)
+                && !unsent.charge.insert(self.service.stalled_watches.0.charge()).try_raise(unsent.bytes)
             {
                 return Err(out_of_memory());
             }
