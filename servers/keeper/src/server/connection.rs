@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use quorumkv_node::budget::Pool;
 use quorumkv_secure::{Mode, PLAIN_REFUSED, Security};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -14,7 +15,7 @@ use tokio::time::timeout;
 
 use super::Limits;
 use super::four_letter::{Whitelist, Word};
-use super::frames::{Batch, Budget, Frames};
+use super::frames::{Batch, Frames};
 use super::login::{Authenticator, LoginEnd};
 use super::outbox::{CapacityNotifier, Outbox, OutboxBudget};
 use super::owner::Event;
@@ -64,7 +65,7 @@ pub(super) struct Context {
     pub(super) events: mpsc::Sender<Event>,
     pub(super) whitelist: Whitelist,
     pub(super) limits: Limits,
-    pub(super) budget: Budget,
+    pub(super) budget: Pool,
     pub(super) outboxes: Arc<OutboxBudget>,
     pub(super) security: Security,
 }
@@ -216,6 +217,7 @@ mod tests {
 
     use super::*;
     use crate::server::Limits;
+    use crate::server::frames::packet_budget;
 
     const PACKET: [u8; 8] = [0, 0, 0, 4, 1, 2, 3, 4];
 
@@ -243,7 +245,7 @@ mod tests {
         let context = Context {
             events,
             whitelist: Whitelist::default(),
-            budget: Budget::new(limits.packet_bytes),
+            budget: packet_budget(limits.packet_bytes),
             outboxes: Arc::new(OutboxBudget::new(limits.all_outbox_bytes)),
             limits,
             security: Security::default(),

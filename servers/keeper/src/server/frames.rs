@@ -10,8 +10,8 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorumkv_node::budget::{Charge, Pool, UNIT_BYTES};
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::ConnectionError;
@@ -39,22 +39,9 @@ thread_local! {
     static READ_BUFFER: RefCell<Box<[u8; READ_BYTES]>> = RefCell::new(Box::new([0; READ_BYTES]));
 }
 
-/// The memory for large packets, shared by all connections, in KiB. Connections wait when it is exhausted.
-#[derive(Clone, Debug)]
-pub(super) struct Budget(Arc<Semaphore>);
-
-/// Memory from the budget, released on drop.
-pub(super) type Charge = OwnedSemaphorePermit;
-
-impl Budget {
-    pub(super) fn new(bytes: usize) -> Self {
-        Self(Arc::new(Semaphore::new(bytes.max(MAX_PACKET as usize) / 1024 + 1)))
-    }
-
-    async fn charge(&self, bytes: usize) -> Charge {
-        let units = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
-        Arc::clone(&self.0).acquire_many_owned(units).await.expect("the semaphore is never closed")
-    }
+/// The memory for large packets, shared by all connections. Connections wait when it is exhausted.
+pub(super) fn packet_budget(bytes: usize) -> Pool {
+    Pool::new(bytes.max(MAX_PACKET as usize).saturating_add(UNIT_BYTES))
 }
 
 /// Packets that arrived together, and the memory of the large ones.
@@ -69,7 +56,7 @@ pub(super) struct Batch {
 pub(super) struct Frames<R> {
     half: R,
     decoder: Decoder,
-    budget: Budget,
+    budget: Pool,
     charge: Option<Charge>,
     /// The timeout for completing a partial packet.
     stall_timeout: Duration,
@@ -79,7 +66,7 @@ pub(super) struct Frames<R> {
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
-    pub(super) fn new(half: R, budget: Budget, stall_timeout: Duration) -> Self {
+    pub(super) fn new(half: R, budget: Pool, stall_timeout: Duration) -> Self {
         Self {
             half,
             decoder: Decoder::default(),
@@ -110,7 +97,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             // An invalid length may follow the complete packets.
             complete(&self.decoder.rest, self.decoder.max_packet)?;
             if self.decoder.rest.len() > SMALL_PACKET_BYTES && self.charge.is_none() {
-                self.charge = Some(self.budget.charge(self.decoder.expected_len()).await);
+                let length = self.decoder.expected_len();
+                self.charge = Some(self.budget.charge(length - length % UNIT_BYTES).await);
                 // The client did not cause the wait.
                 self.begun = None;
             }
@@ -136,9 +124,10 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     /// The timeout for the incomplete packet.
     fn stall_timeout(&self) -> Duration {
         match &self.charge {
-            Some(kib) => self
-                .stall_timeout
-                .min(RATE_GRACE + Duration::from_millis(kib.num_permits() as u64 * 1000 / MIN_RATE_KIB)),
+            Some(charge) => {
+                let kib = charge.bytes() as u64 / 1024;
+                self.stall_timeout.min(RATE_GRACE + Duration::from_millis(kib * 1000 / MIN_RATE_KIB))
+            }
             None => self.stall_timeout,
         }
     }
@@ -282,7 +271,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_large_packet_must_arrive_at_the_minimum_rate() {
-        let budget = Budget::new(2 << 20);
+        let budget = packet_budget(2 << 20);
         let (reader, mut client) = tokio::io::duplex(64 << 10);
         let mut slow = Frames::new(reader, budget.clone(), Duration::from_secs(60));
         client.write_all(&1_000_000_u32.to_be_bytes()).await.expect("written");
@@ -298,6 +287,6 @@ mod tests {
         assert!(matches!(ended, Err(ConnectionError::Stalled)));
         assert_eq!(begun.elapsed().as_secs(), 5 + 7, "a million bytes at 128 KiB a second, and the grace");
         drop(slow);
-        assert_eq!(budget.0.available_permits(), 2049);
+        assert_eq!(budget.available(), 2049 << 10);
     }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
+use quorumkv_node::budget::Charge;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;
@@ -27,7 +28,6 @@ use super::connection::{ConnectionHandle, Peer};
 use super::discovery::Discovery;
 use super::forwarding::{ForwardingLink, LinkEvent};
 use super::four_letter::{self, Status};
-use super::frames::Charge;
 use super::join::JoinedServer;
 use super::locator::Locator;
 use super::notices::Notices;

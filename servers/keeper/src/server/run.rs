@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::admin::Admin;
 use super::connection::Context;
 use super::four_letter::{self, Status};
-use super::frames::Budget;
+use super::frames::packet_budget;
 use super::join::join;
 use super::listener::Clients;
 use super::outbox::OutboxBudget;
@@ -219,7 +219,7 @@ impl Ports {
             events: events.clone(),
             whitelist: config.four_letter_words.clone(),
             limits: config.limits.clone(),
-            budget: Budget::new(config.limits.packet_bytes.max(config.limits.max_packet as usize)),
+            budget: packet_budget(config.limits.packet_bytes.max(config.limits.max_packet as usize)),
             outboxes: Arc::clone(&outboxes),
             security: config.security.clone(),
         };
