@@ -10,9 +10,10 @@ mod peer;
 pub(crate) mod token;
 mod user;
 
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use quorumkv_protocol::range::Span;
+use quorumkv_protocol::access::{Denial, Require, Requires, RowKey};
 use tokio::sync::OwnedSemaphorePermit;
 
 pub use self::peer::Peer;
@@ -30,17 +31,11 @@ pub(crate) enum Audience {
     Managers,
 }
 
-/// A right that a request needs.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Need {
-    Read(Span),
-    Write(Span),
-    Operate,
-    Admin,
-    /// Being this user, or an administrator.
-    User(String),
-    /// Having this role, or being an administrator.
-    Role(String),
+/// A copy of a user's request, whose requirements are checked again after the handler has consumed the original.
+pub(crate) struct RetainedRequest {
+    pub(crate) request: Box<dyn Requires + Send + Sync>,
+    /// A user or role that the request only describes. That user, or one with that role, needs no further right.
+    pub(crate) subject: Option<RowKey>,
 }
 
 /// Where a call comes from, and what its admission has found.
@@ -53,10 +48,23 @@ pub(crate) struct Origin {
     pub(crate) token: Option<Presented>,
     /// Not set for an anonymous call.
     pub(crate) user: OnceLock<Arc<User>>,
-    /// Those of a user's request. They are checked again whenever the call reads.
-    pub(crate) needs: OnceLock<Arc<[Need]>>,
+    /// Not set for an anonymous call. It is checked again whenever the call reads.
+    pub(crate) request: OnceLock<Arc<RetainedRequest>>,
     /// Held by a call that runs before any login on its connection.
     pub(crate) place: OnceLock<Arc<OwnedSemaphorePermit>>,
+}
+
+impl Requires for RetainedRequest {
+    fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
+        self.request.requirements(require)
+    }
+}
+
+/// Omits the request, which may contain a password.
+impl fmt::Debug for RetainedRequest {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("RetainedRequest").field("subject", &self.subject).finish_non_exhaustive()
+    }
 }
 
 impl Origin {
@@ -72,7 +80,7 @@ impl Origin {
             audience,
             token,
             user: OnceLock::new(),
-            needs: OnceLock::new(),
+            request: OnceLock::new(),
             place: OnceLock::new(),
         }
     }

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
 use quorumkv_protocol::queue::FIRST_UNPADDED_LEASE;
-use quorumkv_protocol::range::{KeyValue, Projection, Span};
+use quorumkv_protocol::range::{KeyValue, Projection};
 use quorumkv_protocol::{LeaseId, Limit, Version};
 
 use super::Service;
@@ -16,7 +17,6 @@ use super::kv::convert::{lease_id, optional_lease};
 use super::kv::reads::Cost;
 use super::kv::{after_commit, keys, step_deadline};
 use crate::call::{Call, Requests, Responses};
-use crate::login::Need;
 use crate::messages::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -219,8 +219,8 @@ impl Service {
         });
         let keys = read.await?;
         if self.has_logins() {
-            let needs: Vec<Need> = keys.iter().map(|key| Need::Read(Span::Key(key.clone()))).collect();
-            self.audited(call, self.permit(call, &needs))?;
+            let requirements = keys.iter().map(|key| Requirement::Key(Right::Read, key));
+            self.audited(call, self.permit(call, requirements))?;
         }
         Ok(keys)
     }

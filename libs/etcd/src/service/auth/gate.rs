@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
-use quorumkv_protocol::access::{AccessTable, Identity, Requirement, Right, Rights};
+use quorumkv_protocol::access::{AccessTable, Identity, Requirement, RowKey};
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_secure::{Event, Mode, Record};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use super::needs::Guarded;
 use crate::call::Call;
 use crate::login::token::{self, Presented};
-use crate::login::{Audience, Need, Origin, User};
+use crate::login::{Audience, Origin, RetainedRequest, User};
 use crate::service::Service;
 use crate::status::{Code, Status};
 use crate::store::CurrentRights;
@@ -102,16 +102,18 @@ impl Service {
     }
 
     /// Checks the request of an admitted call.
-    pub(crate) async fn authorize(&self, call: &Call, request: &(impl Guarded + Sync)) -> Result<(), Status> {
+    pub(crate) async fn authorize(&self, call: &Call, request: &impl Guarded) -> Result<(), Status> {
         let Some(origin) = call.origin.as_ref().filter(|origin| origin.user.get().is_some()) else {
             return Ok(());
         };
-        let needs = origin.needs.get_or_init(|| request.needs().into());
-        let mut permitted = self.permit(call, needs);
+        origin.request.get_or_init(|| {
+            Arc::new(RetainedRequest { request: Box::new(request.clone()), subject: request.subject() })
+        });
+        let mut permitted = self.permit_request(call);
         if permitted == Err(Status::PERMISSION_DENIED) {
             // The right may have been granted a moment ago, through another node.
             let _ = Box::pin(self.catch_up(call)).await;
-            permitted = self.permit(call, needs);
+            permitted = self.permit_request(call);
         }
         self.audited(call, permitted)
     }
@@ -119,8 +121,7 @@ impl Service {
     /// Checks a call again. What it has read before this has nothing that was written after a revocation.
     pub(in crate::service) fn recheck(&self, call: &Call) -> Result<(), Status> {
         mutant!(EtcdCheckedOnlyAtStart => return Ok(()));
-        let needs = call.origin.as_ref().and_then(|origin| origin.needs.get());
-        self.audited(call, self.permit(call, needs.map_or(&[], |needs| needs)))
+        self.audited(call, self.permit_request(call))
     }
 
     /// Runs a handler that may wait without end, for as long as its caller may make the call.
@@ -163,32 +164,31 @@ impl Service {
         }
     }
 
-    /// Whether the caller has these rights now.
-    pub(in crate::service) fn permit(&self, call: &Call, needs: &[Need]) -> Result<(), Status> {
+    /// Checks that the caller meets these requirements now.
+    pub(in crate::service) fn permit<'a>(
+        &self,
+        call: &Call,
+        requirements: impl IntoIterator<Item = Requirement<'a>>,
+    ) -> Result<(), Status> {
         let Some(CurrentRights { rights, .. }) = self.current_rights(call)? else { return Ok(()) };
-        let name = call.origin.as_ref().and_then(Origin::name).unwrap_or_default();
-        for need in needs {
-            if !self.is_met(need, name, &rights)? {
-                return Err(Status::PERMISSION_DENIED);
-            }
-        }
-        Ok(())
+        let are_met = requirements.into_iter().all(|requirement| rights.check(&requirement).is_ok());
+        if are_met { Ok(()) } else { Err(Status::PERMISSION_DENIED) }
     }
 
-    fn is_met(&self, need: &Need, name: &str, rights: &Rights) -> Result<bool, Status> {
-        let requirement = match need {
-            Need::Read(span) => Requirement::Span(Right::Read, span),
-            Need::Write(span) => Requirement::Span(Right::Write, span),
-            Need::Operate => Requirement::Operate,
-            Need::User(user) if user == name => Requirement::Login,
-            Need::Role(role)
-                if self.accounts.table()?.user(name).is_some_and(|own| own.roles.contains(role)) =>
-            {
-                Requirement::Login
+    /// Checks that the caller may make the call now, and its request if it has a retained one.
+    fn permit_request(&self, call: &Call) -> Result<(), Status> {
+        let Some(CurrentRights { rights, .. }) = self.current_rights(call)? else { return Ok(()) };
+        let Some(origin) = &call.origin else { return Ok(()) };
+        let Some(request) = origin.request.get() else { return Ok(()) };
+        let name = origin.name().unwrap_or_default();
+        let is_own = match &request.subject {
+            Some(RowKey::User(user)) => user == name,
+            Some(RowKey::Role(role)) => {
+                self.accounts.table()?.user(name).is_some_and(|own| own.roles.contains(role))
             }
-            Need::Admin | Need::User(_) | Need::Role(_) => Requirement::Admin,
+            Some(RowKey::Settings) | None => false,
         };
-        Ok(rights.check(&requirement).is_ok())
+        if is_own || rights.check(&**request).is_ok() { Ok(()) } else { Err(Status::PERMISSION_DENIED) }
     }
 
     /// The user whose rights the leader checks. Leases need no right to any key, so a name without a user, such as

@@ -1,12 +1,12 @@
-//! What each request needs. A procedure cannot be routed without an entry here.
+//! The requirements of each request. A procedure cannot be routed without an entry here.
 //!
 //! The leader checks writes again, and it alone knows which keys a lease has at that moment.
 
-use bytes::Bytes;
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::access::{Denial, Require, Requirement, Requires, Right, RowKey};
 use quorumkv_protocol::range::Span;
 
-use crate::login::{Audience, Need};
+use crate::login::Audience;
 use crate::messages::alarm_request::AlarmAction;
 use crate::messages::request_op::Request;
 use crate::messages::*;
@@ -14,79 +14,118 @@ use crate::service::kv::convert::span;
 use crate::service::lock::prefix_of;
 
 /// A request whose caller is checked.
-pub(crate) trait Guarded {
+pub(crate) trait Guarded: Requires + Clone + Send + Sync + 'static {
     const AUDIENCE: Audience;
 
-    /// What a user needs for it, besides a login.
-    fn needs(&self) -> Vec<Need>;
+    /// The user or role that the request only describes. That user, or one with that role, is exempt from the
+    /// requirements.
+    fn subject(&self) -> Option<RowKey> {
+        None
+    }
 }
 
 macro_rules! guarded {
-    ($($audience:ident $($request:ident)|+: $needs:expr;)*) => {$($(
+    ($($audience:ident $($request:ident)|+: $requirements:expr;)*) => {$($(
         impl Guarded for $request {
             const AUDIENCE: Audience = Audience::$audience;
+        }
 
-            fn needs(&self) -> Vec<Need> {
-                let needs: fn(&Self) -> Vec<Need> = $needs;
-                needs(self)
+        impl Requires for $request {
+            fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
+                let requirements: fn(&Self, &mut Require) -> Result<(), Denial> = $requirements;
+                requirements(self, require)
             }
         }
     )+)*};
 }
 
 guarded! {
-    Anyone AuthenticateRequest | AuthStatusRequest | HealthCheckRequest: |_| Vec::new();
+    Anyone AuthenticateRequest | AuthStatusRequest | HealthCheckRequest: |_, _| Ok(());
 
-    Clients RangeRequest: |range| vec![Need::Read(span(&range.key, &range.range_end))];
-    Clients PutRequest: |put| write(Span::Key(put.key.clone()), put.prev_kv);
-    Clients DeleteRangeRequest: |delete| write(span(&delete.key, &delete.range_end), delete.prev_kv);
+    Clients RangeRequest: |range, require| read(&span(&range.key, &range.range_end), require);
+    Clients PutRequest: |put, require| write(&Span::Key(put.key.clone()), put.prev_kv, require);
+    Clients DeleteRangeRequest:
+        |delete, require| write(&span(&delete.key, &delete.range_end), delete.prev_kv, require);
     Clients TxnRequest: txn;
     // Each watch of a stream, and the keys of a lease, are checked when they are known.
     Clients WatchRequest | LeaseGrantRequest | LeaseRevokeRequest | LeaseKeepAliveRequest
-        | LeaseTimeToLiveRequest | LeaseLeasesRequest: |_| Vec::new();
-    Clients LockRequest | CampaignRequest | LeaderRequest: |queue| vec![Need::Read(queue_of(&queue.name))];
-    Clients UnlockRequest: |unlock| write(Span::Key(unlock.key.clone()), false);
-    Clients ProclaimRequest | ResignRequest: |request| as_leader(request.leader.as_ref());
+        | LeaseTimeToLiveRequest | LeaseLeasesRequest: |_, _| Ok(());
+    Clients LockRequest | CampaignRequest | LeaderRequest:
+        |queue, require| require(Requirement::Prefix(Right::Read, &prefix_of(&queue.name)));
+    Clients UnlockRequest: |unlock, require| require(Requirement::Key(Right::Write, &unlock.key));
+    Clients ProclaimRequest | ResignRequest: |request, require| as_leader(request.leader.as_ref(), require);
 
-    Clients MemberListRequest | StatusRequest: |_| Vec::new();
-    Clients CompactionRequest | DefragmentRequest: |_| vec![Need::Operate];
-    // `etcdctl endpoint health` lists the alarms.
-    Clients AlarmRequest: |alarm| Vec::from_iter((alarm.action != AlarmAction::Get as i32).then_some(Need::Operate));
-    Clients HashKvRequest: |_| vec![Need::Read(Span::ALL)];
+    Clients MemberListRequest | StatusRequest: |_, _| Ok(());
+    Clients CompactionRequest | DefragmentRequest: |_, require| require(Requirement::Operate);
+    Clients AlarmRequest: alarm;
+    Clients HashKvRequest: |_, require| read(&Span::ALL, require);
 
-    Managers AuthUserGetRequest: |get| vec![Need::User(get.name.clone())];
-    Managers AuthRoleGetRequest: |get| vec![Need::Role(get.role.clone())];
     Managers AuthEnableRequest | AuthDisableRequest | AuthUserAddRequest | AuthUserListRequest
         | AuthUserDeleteRequest | AuthUserChangePasswordRequest | AuthUserGrantRoleRequest
         | AuthUserRevokeRoleRequest | AuthRoleAddRequest | AuthRoleListRequest | AuthRoleDeleteRequest
-        | AuthRoleGrantPermissionRequest | AuthRoleRevokePermissionRequest: |_| vec![Need::Admin];
+        | AuthRoleGrantPermissionRequest | AuthRoleRevokePermissionRequest:
+        |_, require| require(Requirement::Admin);
 }
 
-fn write(span: Span, also_reads: bool) -> Vec<Need> {
-    let also_reads = mutant!(EtcdPreviousValueUnchecked => false, else also_reads);
-    also_reads.then(|| Need::Read(span.clone())).into_iter().chain([Need::Write(span)]).collect()
+impl Guarded for AuthUserGetRequest {
+    const AUDIENCE: Audience = Audience::Managers;
+
+    fn subject(&self) -> Option<RowKey> {
+        Some(RowKey::User(self.name.clone()))
+    }
 }
 
-/// Those of all branches, whichever is taken. The decoder bounds the depth.
-fn txn(txn: &TxnRequest) -> Vec<Need> {
-    let tests = txn.compare.iter().map(|compare| Need::Read(span(&compare.key, &compare.range_end)));
-    let operations = txn.success.iter().chain(&txn.failure).flat_map(|operation| match &operation.request {
-        Some(Request::RequestRange(range)) => range.needs(),
-        Some(Request::RequestPut(put)) => put.needs(),
-        Some(Request::RequestDeleteRange(delete)) => delete.needs(),
+impl Requires for AuthUserGetRequest {
+    fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
+        require(Requirement::Admin)
+    }
+}
+
+impl Guarded for AuthRoleGetRequest {
+    const AUDIENCE: Audience = Audience::Managers;
+
+    fn subject(&self) -> Option<RowKey> {
+        Some(RowKey::Role(self.role.clone()))
+    }
+}
+
+impl Requires for AuthRoleGetRequest {
+    fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
+        require(Requirement::Admin)
+    }
+}
+
+fn read(span: &Span, require: &mut Require) -> Result<(), Denial> {
+    require(Requirement::Span(Right::Read, span))
+}
+
+fn write(span: &Span, also_reads: bool, require: &mut Require) -> Result<(), Denial> {
+    if mutant!(EtcdPreviousValueUnchecked => false, else also_reads) {
+        read(span, require)?;
+    }
+    require(Requirement::Span(Right::Write, span))
+}
+
+/// All branches count, whichever is taken. The decoder bounds the depth.
+fn txn(txn: &TxnRequest, require: &mut Require) -> Result<(), Denial> {
+    txn.compare.iter().try_for_each(|compare| read(&span(&compare.key, &compare.range_end), require))?;
+    txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.request {
+        Some(Request::RequestRange(range)) => range.requirements(require),
+        Some(Request::RequestPut(put)) => put.requirements(require),
+        Some(Request::RequestDeleteRange(delete)) => delete.requirements(require),
         Some(Request::RequestTxn(nested)) => {
-            mutant!(EtcdNestedTxnUnchecked => Vec::new(), else nested.needs())
+            mutant!(EtcdNestedTxnUnchecked => Ok(()), else nested.requirements(require))
         }
-        None => Vec::new(),
-    });
-    tests.chain(operations).collect()
+        None => Ok(()),
+    })
 }
 
-fn queue_of(name: &Bytes) -> Span {
-    Span::prefix(prefix_of(name))
+/// The leader's key is compared, and then written.
+fn as_leader(leader: Option<&LeaderKey>, require: &mut Require) -> Result<(), Denial> {
+    leader.map_or(Ok(()), |leader| write(&Span::Key(leader.key.clone()), true, require))
 }
 
-/// The key is compared, and then written.
-fn as_leader(leader: Option<&LeaderKey>) -> Vec<Need> {
-    leader.map_or_else(Vec::new, |leader| write(Span::Key(leader.key.clone()), true))
+/// Any client may list the alarms, because `etcdctl endpoint health` does.
+fn alarm(alarm: &AlarmRequest, require: &mut Require) -> Result<(), Denial> {
+    if alarm.action == AlarmAction::Get as i32 { Ok(()) } else { require(Requirement::Operate) }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::{Right, Rights};
+use quorumkv_protocol::access::{Requirement, Right, Rights};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch as native;
 use quorumkv_protocol::{Rejection, Version};
@@ -24,7 +24,6 @@ use self::watches::{Watches, span_of};
 use super::Service;
 use crate::budget::{Account, Budget};
 use crate::call::{Call, Charge, Requests, Responses};
-use crate::login::Need;
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
@@ -198,7 +197,7 @@ impl Session<'_> {
     fn handle(&mut self, request: RequestUnion) -> Result<Vec<WatchResponse>, Status> {
         let present = self.service.present_revision();
         if let RequestUnion::CreateRequest(create) = &request {
-            match self.may_read(span_of(create)) {
+            match self.may_read(&span_of(create)) {
                 Ok(()) => {}
                 Err(status) if status == Status::PERMISSION_DENIED => {
                     return Ok(vec![answers::refused(present, answers::PERMISSION_DENIED)]);
@@ -209,8 +208,9 @@ impl Session<'_> {
         self.watches.handle(request, present)
     }
 
-    fn may_read(&self, span: Span) -> Result<(), Status> {
-        self.service.audited(self.call, self.service.permit(self.call, &[Need::Read(span)]))
+    fn may_read(&self, span: &Span) -> Result<(), Status> {
+        self.service
+            .audited(self.call, self.service.permit(self.call, [Requirement::Span(Right::Read, span)]))
     }
 
     /// Cancels the watches that a change of the client's rights has made forbidden.
