@@ -10,7 +10,7 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::{TRANSACTIONS, VERSIONS};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
-use quorumkv_replica::Status;
+use quorumkv_replica::{Status, is_outdated};
 use tokio::sync::watch;
 
 /// What a node knows about its cluster.
@@ -173,17 +173,16 @@ impl Topology {
 
     /// Whether the last link to a node had a protocol version below this one.
     pub(crate) fn speaks_below(&self, node: NodeId, protocol: u16) -> bool {
-        let older_peers = self.older_peers.read();
-        older_peers.get(&node).is_some_and(|&spoken| spoken < protocol)
+        is_outdated(self.older_peers.read().get(&node).copied(), protocol)
     }
 
     /// Whether any member [speaks below](Self::speaks_below) this version.
     pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
         // Every response to an etcd client asks this, and the map is usually empty.
         let older_peers = self.older_peers.read();
-        older_peers
-            .iter()
-            .any(|(&node, &spoken)| spoken < protocol && self.configurations().latest.member(node).is_some())
+        older_peers.iter().any(|(&node, &spoken)| {
+            is_outdated(Some(spoken), protocol) && self.configurations().latest.member(node).is_some()
+        })
     }
 }
 

@@ -71,3 +71,4 @@ pub use replica::{Load, Membership, PeerProgress, Replica, Status};
 pub use stall::Stall;
 pub use target_members::TargetMembers;
 pub use time::Timestamp;
+pub use upgrade::is_outdated;

@@ -11,6 +11,13 @@ use quorumkv_protocol::NodeId;
 use crate::core::Core;
 use crate::machine::Machine;
 
+/// Whether a peer is known to be unable to read a log or a snapshot that needs the protocol version `required`.
+/// `spoken` is the version of the last link to the peer, if there was one.
+#[must_use]
+pub fn is_outdated(spoken: Option<u16>, required: u16) -> bool {
+    spoken.is_some_and(|spoken| spoken < required)
+}
+
 impl<M: Machine> Core<M> {
     /// Records the protocol version of the link to a peer.
     pub(crate) fn set_peer_protocol(&mut self, node: NodeId, protocol: u16) {
@@ -33,8 +40,7 @@ impl<M: Machine> Core<M> {
 
     /// Whether a peer is known to be unable to read the log. It gets neither entries nor snapshots.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        let is_outdated =
-            self.peer_protocols.get(&node).is_some_and(|&spoken| spoken < self.machine.protocol());
-        mutant!(SendsToOutdated => false, else is_outdated)
+        let spoken = self.peer_protocols.get(&node).copied();
+        mutant!(SendsToOutdated => false, else is_outdated(spoken, self.machine.protocol()))
     }
 }

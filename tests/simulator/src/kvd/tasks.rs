@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
-use quorumkv_replica::{Input, LogRead, Outgoing, Task};
+use quorumkv_replica::{Input, LogRead, Outgoing, Task, is_outdated};
 
 use crate::kvd::node::{ChunkRequest, Job};
 use crate::kvd::plan::Plan;
@@ -150,8 +150,8 @@ impl World {
             }
         };
         // As in kvd: the cluster may have been upgraded between the request and the snapshot.
-        let is_outdated = spoken < process.store.borrow().settings.protocol;
-        let reply = match chunk.filter(|_| !is_outdated) {
+        let required = process.store.borrow().settings.protocol;
+        let reply = match chunk.filter(|_| !is_outdated(Some(spoken), required)) {
             Some(chunk) => PropagateReply::Chunk { epoch, chunk },
             None => PropagateReply::Unavailable { epoch },
         };
