@@ -9,9 +9,9 @@ use futures::FutureExt;
 use h2::client::SendRequest;
 use http::Uri;
 use http::uri::{Authority, Scheme};
-use quorumkv_secure::{ClientTls, Stream, alpn};
+use quorumkv_secure::{ClientTls, Stream, alpn, http_client};
 use thiserror::Error;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
@@ -26,7 +26,7 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The largest frame that a server may send.
 const MAX_FRAME: u32 = 1 << 20;
 
-const MAX_PAGE_BYTES: u64 = 1 << 20;
+const MAX_PAGE_BYTES: usize = 1 << 20;
 
 /// Why there is no connection.
 #[derive(Debug, Error)]
@@ -63,22 +63,14 @@ impl Connection {
     }
 }
 
-/// Reads a page that etcd serves beside gRPC. Returns its status, and up to a mebibyte of it. There is no deadline.
+/// Reads a page that etcd serves beside gRPC. Returns its status and its text. There is no deadline.
 ///
 /// # Errors
-/// The connection fails, or the answer is not HTTP.
+/// The connection fails, or the response is not HTTP or has more than a mebibyte.
 pub async fn get_page(url: &str, tls: Option<&ClientTls>, path: &str) -> io::Result<(u16, String)> {
-    let (_, authority, mut stream) = dial(url, tls, alpn::NONE).await.map_err(io::Error::other)?;
-    // In HTTP/1.0 the body has no chunks, and ends with the connection.
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {authority}\r\n\r\n").as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Vec::new();
-    stream.take(MAX_PAGE_BYTES).read_to_end(&mut answer).await?;
-    let answer = String::from_utf8_lossy(&answer);
-    let page = answer.split_once("\r\n\r\n").and_then(|(head, body)| {
-        Some((head.strip_prefix("HTTP/")?.split_whitespace().nth(1)?.parse().ok()?, body.to_owned()))
-    });
-    page.ok_or_else(|| io::Error::other("the answer is not HTTP/1"))
+    let (_, authority, stream) = dial(url, tls, alpn::NONE).await.map_err(io::Error::other)?;
+    let response = http_client::get(stream, authority.as_str(), path, &[], MAX_PAGE_BYTES).await?;
+    Ok((response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned()))
 }
 
 /// A URL without a scheme means TLS if there are settings for it.
