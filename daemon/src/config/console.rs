@@ -26,7 +26,7 @@ pub enum ConsolePort {
 /// The checked settings of the console.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsoleConfig {
-    /// Its port.
+    /// The console's port.
     pub port: ConsolePort,
     /// Further names that it answers to.
     pub hosts: Vec<String>,

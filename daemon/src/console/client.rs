@@ -38,7 +38,7 @@ const LOGIN_REQUIRED: &str =
 const READ_ONLY: &str = "Without a login, the console is read-only except on loopback. Open it as localhost on \
                          the node's machine, or log in.";
 
-/// Who has sent a request, and with which parameters.
+/// The sender of an HTTP request, and the request's parameters.
 #[derive(Clone)]
 pub(super) struct ConsoleClient {
     pub(super) console: Arc<Console>,

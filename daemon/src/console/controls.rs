@@ -13,7 +13,7 @@ use quorumkv_protocol::access::Requirement;
 use super::client::ConsoleClient;
 use super::page::{Outcome, Page};
 
-/// What a button does to a node's process.
+/// The action of a button on a node's process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
     /// SIGKILL.

@@ -41,7 +41,7 @@ const TIME_BUDGET: Duration = Duration::from_millis(500);
 #[derive(Default)]
 struct LeaseKeys {
     readable: Vec<Bytes>,
-    /// Whether it has further keys that were not examined.
+    /// Whether the lease has further keys that were not examined.
     is_capped: bool,
 }
 

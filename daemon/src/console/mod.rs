@@ -88,7 +88,7 @@ impl Console {
         })
     }
 
-    /// Where browsers reach it.
+    /// The URL at which browsers reach the console.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }

@@ -20,7 +20,7 @@ const SECTIONS: [(&str, &str); 4] =
 /// A page, or one that explains why there is none.
 pub(super) type Outcome<T = Page> = Result<T, Page>;
 
-/// What a handler returns. It travels in the response's extensions to the layer that knows the client.
+/// The result of a handler. It travels in the response's extensions to the layer that knows the client.
 #[derive(Clone, Debug)]
 pub(super) struct Page {
     section: &'static str,
@@ -44,7 +44,7 @@ impl Page {
         Self { status, ..self }
     }
 
-    /// Explains a problem. If it may pass by itself, the page tries again.
+    /// Explains a problem. If the problem may be transient, the page reloads.
     pub(super) fn problem(status: StatusCode, message: &str) -> Self {
         let title = match status {
             StatusCode::FORBIDDEN => "Not permitted",

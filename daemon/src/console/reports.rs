@@ -1,5 +1,5 @@
-//! Asks all members how they are: for their status on the native port, and for the rest on their consoles' ports.
-//! It does so only while a page is open, and once for all pages.
+//! Polls all members: their status on the native port, and their reports on their consoles' ports. Polling
+//! runs only while a page is open, and once for all pages.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use super::page::Outcome;
 use super::traffic::Sample;
 use crate::node::Milestone;
 
-/// Where a console serves its [`NodeReport`] to the others.
+/// The path at which a console serves its [`NodeReport`] to the other consoles.
 pub(super) const REPORT_PATH: &str = "/report";
 
 /// How long a report of the cluster serves further pages.
@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 
 const MAX_REPORT_BYTES: usize = 1 << 20;
 
-/// What a node tells beside its status.
+/// The data that a node reports in addition to its status.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NodeReport {
     node: NodeId,
@@ -46,13 +46,13 @@ pub(super) struct NodeReport {
     pub(super) timeline: Vec<Milestone>,
 }
 
-/// What is known of one member.
+/// The result of polling one member.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) member: Member,
     /// `None` if it does not answer.
     pub(super) status: Option<NodeStatus>,
-    /// Its last report, which outlives the member in the charts, and when that was received.
+    /// The member's last report, which outlives the member in the charts, and when it was received.
     pub(super) report: Option<(Arc<NodeReport>, Instant)>,
 }
 
@@ -145,7 +145,7 @@ impl Console {
     }
 }
 
-/// Serves this node's report, to whoever may see its status.
+/// Serves this node's report to any client that may see its status.
 pub(super) async fn report(Extension(client): Extension<ConsoleClient>) -> Outcome<Json<NodeReport>> {
     client.session().check("status", &Request::Status)?;
     Ok(Json(client.console.report()))

@@ -120,9 +120,9 @@ impl Listing {
 /// Whether a node without a znode may create one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Permit {
-    /// It may enrol now.
+    /// The node may enrol now.
     Enrol,
-    /// Not before this much more time, unless the listing or the policy changes.
+    /// The node must wait this much longer, unless the listing or the policy changes.
     HoldBack(Duration),
 }
 

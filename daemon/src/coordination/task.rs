@@ -80,7 +80,7 @@ pub(super) struct CoordinationTask {
 
 /// How a connection ended.
 enum End {
-    /// It broke. The session may be resumed on another connection.
+    /// The connection broke. The session may be resumed on another one.
     Broken,
     /// We closed it, together with the session.
     Abandoned,

@@ -75,7 +75,7 @@ impl Coordination {
         }
     }
 
-    /// Its name, its address, a remark, and its log.
+    /// The service's name, its address, a remark, and its log.
     pub(super) fn describe(&self, cluster_dir: &ClusterDir) -> [String; 4] {
         match self {
             Self::Keepers { keepers, .. } => {

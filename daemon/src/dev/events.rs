@@ -16,15 +16,15 @@ use crate::node::STOPPING;
 /// Why a node's process exited.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum ExitCause {
-    /// It was stopped by `kvctl kill-leader` or `kvctl kill`.
+    /// The process was stopped by `kvctl kill-leader` or `kvctl kill`.
     KilledByKvctl,
-    /// It shut down gracefully after SIGTERM.
+    /// The process shut down gracefully after SIGTERM.
     Graceful,
-    /// It was terminated by this signal.
+    /// The process was terminated by this signal.
     Killed(i32),
-    /// It was removed from the cluster, now or before this start.
+    /// The node was removed from the cluster, now or before this start.
     Removed,
-    /// It exited unexpectedly.
+    /// The process exited unexpectedly.
     Failed {
         /// The reason.
         reason: String,
@@ -63,11 +63,11 @@ impl ExitCause {
 /// Whether and how a node that has exited is restarted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RestartPlan {
-    /// It is restarted after this time.
+    /// The node is restarted after this time.
     Restart(Duration),
     /// The user can restart it with this command.
     Manual(String),
-    /// It never runs again.
+    /// The node never runs again.
     Never,
 }
 
@@ -90,17 +90,17 @@ struct NodeView {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// Its process was started, and it does not serve yet.
+    /// The node's process was started, and does not serve yet.
     Starting,
     Serving,
-    /// It has served, its process runs, and it does not answer.
+    /// The node has served and its process runs, but it does not answer.
     Silent,
     Ended,
-    /// It is no longer a member.
+    /// The node is no longer a member.
     Removed,
 }
 
-/// What has been reported about a cluster so far.
+/// Tracks the events that have been reported about a cluster.
 #[derive(Debug)]
 pub(super) struct EventReporter {
     nodes: Vec<NodeView>,

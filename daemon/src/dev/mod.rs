@@ -171,7 +171,7 @@ pub async fn run_demo(flags: DemoFlags) -> Result<(), DevError> {
     run_cluster(&settings.flags, plan).await
 }
 
-/// What is done with a cluster.
+/// The activity to run on a cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
     Serve,

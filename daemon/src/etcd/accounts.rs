@@ -14,7 +14,7 @@ use crate::node::{Node, Principal, Session};
 /// The users of this node.
 pub(super) struct NodeAccounts {
     node: Arc<Node>,
-    /// Where the node's native port listens.
+    /// The address of the node's native port.
     native: SocketAddr,
 }
 

@@ -1,4 +1,4 @@
-//! Decides when idle watches have to be told of progress (docs/design/etcd-watches.md#idle-watches).
+//! Decides when idle watches need a progress notification (docs/design/etcd-watches.md#idle-watches).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -13,7 +13,7 @@ use super::status::role;
 /// A node that has reached no majority for this long is cut off.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// What a caller wants of a node.
+/// The kind of service that a caller requests from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {
     /// A read of this node's state alone.

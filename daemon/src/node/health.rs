@@ -37,7 +37,7 @@ pub(super) struct Published {
     pub(super) takeover: Option<Takeover>,
     pub(super) gave_up: Option<(Epoch, String, Instant)>,
     pub(super) damage: Option<DamageRecord>,
-    /// What this node's disk lacks.
+    /// The current shortage on this node's disk.
     shortage: Option<Shortage>,
     /// Whether this node leads, and refuses writes because no quorum has space.
     refuses_growth: bool,
@@ -197,7 +197,7 @@ impl Health {
         self.change(|published| published.refuses_growth = refuses);
     }
 
-    /// What this node's disk lacks.
+    /// The current shortage on this node's disk.
     pub(crate) fn disk_shortage(&self) -> Option<Shortage> {
         self.published().shortage
     }

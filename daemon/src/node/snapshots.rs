@@ -11,7 +11,7 @@ use quorumkv_state::View;
 /// A snapshot that was not read for this long is dropped, because it keeps replaced values on the disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The same for one that was read to its end.
+/// The idle timeout of a snapshot that was read to its end.
 const FINISHED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of snapshots that a node keeps for clients.

@@ -17,7 +17,7 @@ const MAX_MILESTONES: usize = 64;
 /// An event in the life of a cluster. Nodes exchange these as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Milestone {
-    /// The same on all nodes that have seen the event.
+    /// An identifier that is equal on all nodes that have seen the event.
     pub(crate) id: String,
     /// Unix milliseconds.
     pub(crate) at_ms: u64,

@@ -13,7 +13,7 @@ use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_replica::{Status, is_outdated};
 use tokio::sync::watch;
 
-/// What a node knows about its cluster.
+/// A node's view of its cluster.
 #[derive(Debug)]
 pub(crate) struct Topology {
     cluster: OnceLock<ClusterId>,
@@ -26,7 +26,7 @@ pub(crate) struct Topology {
     pub(crate) address_book: Arc<AddressBook>,
     /// The URLs at which nodes serve etcd's API; `None` until ZooKeeper has listed them.
     pub(crate) client_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
-    /// The same for their consoles.
+    /// The URLs of the nodes' consoles; `None` until ZooKeeper has listed them.
     pub(crate) console_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
 }
 

@@ -75,7 +75,7 @@ impl Loader {
     }
 }
 
-/// What a cluster takes over besides its loaded keys.
+/// The data that a cluster inherits besides its loaded keys.
 pub(super) fn inheritance(
     history: Option<Retention>,
     skipped_to: Version,

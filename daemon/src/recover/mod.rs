@@ -67,7 +67,7 @@ pub enum RecoverError {
     OtherCluster {
         /// The directory of another cluster.
         path: PathBuf,
-        /// Its cluster.
+        /// The cluster to which the directory belongs.
         found: ClusterId,
         /// The cluster of the first directory.
         expected: ClusterId,
@@ -148,7 +148,7 @@ pub enum RecoverError {
     Backup {
         /// The name of the file.
         name: String,
-        /// Its defect.
+        /// The backup's defect.
         source: BackupError,
     },
     /// etcd cannot be copied.

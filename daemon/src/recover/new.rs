@@ -31,7 +31,7 @@ pub(super) const CLOSED: Record = Record::Settings(AccessSettings { auth_enabled
 pub(super) const OPEN: &str =
     "the new cluster is open to anyone, unless its nodes start with --secure or --login require";
 
-/// What a new cluster takes over from the old one, besides the content of its state.
+/// The data that a new cluster inherits from the old one, besides the content of its state.
 pub(super) struct Inheritance {
     /// The highest counter of an epoch so far.
     pub(super) epoch: u64,
@@ -87,7 +87,7 @@ impl NewCluster {
         )
     }
 
-    /// The same without the next steps.
+    /// The report without the next steps.
     pub(super) fn summary(&self, bump: u64, to: &Path) -> String {
         let Self { cluster, node, address, opening } = self;
         let at = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();

@@ -165,7 +165,7 @@ impl Restored<'_> {
         logins.map(str::to_owned).into_iter().chain(self.backup.sizes.warning()).collect()
     }
 
-    /// What became of the users, if the old cluster can have had any.
+    /// The report's line about the users, if the old cluster can have had any.
     fn users(&self) -> Option<String> {
         match &self.summary.access {
             Some(AccessTotals { users, roles, .. }) if self.with_users => Some(format!(

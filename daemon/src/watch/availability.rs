@@ -1,4 +1,4 @@
-//! Whether this node can serve watches.
+//! Decides whether this node can serve watches.
 
 use std::time::{Duration, Instant};
 

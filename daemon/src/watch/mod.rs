@@ -27,7 +27,7 @@ use crate::node::Node;
 /// The bytes of recent events that a node keeps for watches that may resume there.
 const IDLE_RING_BYTES: usize = 16 << 20;
 
-/// The same while it has streams. Without history, they must not fall further behind than this.
+/// The bytes of recent events while the node has streams. Without history, no stream may lag by more.
 const RING_BYTES: usize = 64 << 20;
 
 /// With history, events that are older than this interval are kept only within [`TRIMMED_RING_BYTES`].

@@ -37,7 +37,7 @@ pub struct Charge {
     parts: [Part; 2],
 }
 
-/// What a charge holds of one budget.
+/// The part of a charge that is taken from one budget.
 #[derive(Debug, Default)]
 struct Part {
     /// The bytes within the limit.

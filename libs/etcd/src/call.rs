@@ -1,4 +1,4 @@
-//! What a handler sees of a call, whether it came by gRPC or as JSON.
+//! The interface between a handler and its call, whether that came by gRPC or as JSON.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -110,13 +110,13 @@ impl<T> Responses<T> {
         Self(Box::new(destination))
     }
 
-    /// Waits until the client has room for more. Call it before building a large message, so that a client that
-    /// does not read costs little memory. It is cancel safe.
+    /// Waits until the stream's queue has free space. Call it before building a large message, so that a
+    /// client that does not read costs little memory. It is cancel safe.
     pub async fn ready(&mut self) {
         self.0.ready().await;
     }
 
-    /// Waits for room, and queues a message. If it is cancelled, the message is lost.
+    /// Waits for free space, and queues a message. If it is cancelled, the message is lost.
     ///
     /// # Errors
     /// The message is too large.

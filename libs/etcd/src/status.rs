@@ -94,7 +94,7 @@ impl Status {
         Self { code, message: message.into() }
     }
 
-    /// Whether it says that the caller lacks a login or a right.
+    /// Whether the status says that the caller lacks a login or a right.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self.code, Code::PermissionDenied | Code::Unauthenticated) || *self == Self::USER_EMPTY
     }
@@ -121,7 +121,7 @@ impl Code {
         Self::Unauthenticated,
     ];
 
-    /// Its name in metrics.
+    /// The code's name in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

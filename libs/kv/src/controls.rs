@@ -1,4 +1,4 @@
-//! What unapplied entries change besides keys: settings, users, leases, and which keys have a lease.
+//! The changes of unapplied entries to settings, users, leases, and the keys of leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -39,7 +39,7 @@ struct Timer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum TimerState {
-    /// It starts with the whole TTL when this moment is served. Until then the lease is not due.
+    /// The timer starts with the whole TTL when this moment is served. Until then the lease is not due.
     Stopped { since: Timestamp },
     /// The lease is due when the clock reaches the deadline.
     Running { deadline: Timestamp },

@@ -92,7 +92,7 @@ pub(crate) fn choose_path<'t, V: KeyView>(
     })
 }
 
-/// What the tests of one transaction have read.
+/// The amount of data that the tests of one transaction have read.
 struct Examined {
     bounds: Bounds,
     keys: usize,

@@ -17,7 +17,7 @@ const ITEM_OVERHEAD: usize = 48;
 
 /// Keys in order.
 pub trait KeyView {
-    /// Why it cannot be read.
+    /// The error of a read.
     type Error;
 
     /// Visits the keys of a span, which may be [empty](Span::is_empty). Values may be left empty unless
@@ -56,10 +56,10 @@ pub struct ResponseBudget {
 }
 
 impl ResponseBudget {
-    /// That of a page of a range, which the client continues.
+    /// The budget of a page of a range, which the client continues.
     pub const PAGE: Self = Self::new(4 << 20, MAX_SCAN_ITEMS);
 
-    /// That of all gets of a transaction: any one key fits.
+    /// The budget of all gets of a transaction: any one key fits.
     pub const TRANSACTION: Self =
         Self::new(Limits::DEFAULT.value as usize + 16 * MAX_KEY_LENGTH, MAX_SCAN_ITEMS);
 

@@ -30,7 +30,7 @@ pub(crate) struct Candidate {
     grants: BTreeMap<NodeId, Grant>,
     phase: Phase,
     requested: Option<Timestamp>,
-    /// When it last sent keepalives to the voters that have promised.
+    /// When the candidate last sent keepalives to the voters that have promised.
     last_keepalive: Timestamp,
     warned: Timestamp,
 }
@@ -47,7 +47,7 @@ enum Phase {
     Gathering,
     /// Pulling the best log among those promised, up to this entry.
     Adopting { source: NodeId, best: EntryId },
-    /// Its own log is the best; waiting until all of it is durable.
+    /// The candidate's own log is the best, and it waits until all of that is durable.
     Syncing,
 }
 

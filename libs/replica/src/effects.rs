@@ -39,7 +39,7 @@ pub struct Effects<P = Mutation> {
     pub sends: Vec<Outgoing<P>>,
     /// Digest the state at exactly this task's version. Cancels earlier digests that are still pending.
     pub digest: Option<DigestTask>,
-    /// These are committed: apply them to the state in order, then report
+    /// Committed entries: apply them to the state in order, then report
     /// [`Input::Applied`](crate::Input::Applied). They may lead past the version of `digest`, which the shell
     /// executes first.
     pub apply: Vec<Arc<Entry<P>>>,
@@ -224,7 +224,7 @@ pub enum Notice {
     },
     /// This node heard from the leader of an epoch for the first time.
     Following {
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: Epoch,
     },
     /// The epoch that the election allocated is not above what this node has promised: allocate a higher one.
@@ -308,12 +308,12 @@ pub enum Notice {
     /// A new configuration is active, committed or not: see
     /// [`Replica::configuration`](crate::Replica::configuration). The shell keeps links to all its members.
     Reconfigured {
-        /// Its entry.
+        /// The configuration's entry.
         id: EntryId,
     },
     /// A configuration is committed permanently.
     ConfigurationCommitted {
-        /// Its entry.
+        /// The configuration's entry.
         id: EntryId,
     },
     /// This node's removal is certain. It rejects clients from now on, and its process may exit once the
@@ -371,9 +371,9 @@ pub enum StepDownReason {
     },
     /// The shell requested it.
     Requested,
-    /// It was removed from the cluster.
+    /// The leader was removed from the cluster.
     Removed,
-    /// Its state is damaged.
+    /// The leader's state is damaged.
     Damaged,
 }
 
@@ -382,7 +382,7 @@ pub enum StepDownReason {
 pub enum Damage {
     /// A part of it cannot be read.
     Unreadable,
-    /// It differs from that of a quorum.
+    /// The state differs from that of a quorum.
     Differs,
 }
 
@@ -396,9 +396,9 @@ pub enum Degraded {
         /// Voters needed.
         needed: usize,
     },
-    /// Its own log has not synced for this long.
+    /// The leader's log has not synced for this long.
     LogStalled(Duration),
-    /// Its disk is nearly full, while an up-to-date voter has free space.
+    /// The leader's disk is nearly full, while an up-to-date voter has free space.
     DiskFull,
 }
 
@@ -409,7 +409,7 @@ pub struct Record {
     pub id: EntryId,
     /// The value.
     pub value: Bytes,
-    /// Its creation, number of updates and lease.
+    /// The key's creation, number of updates and lease.
     pub meta: KeyMeta,
     checksum: u32,
 }

@@ -128,7 +128,7 @@ pub enum Input<P = Mutation, R = Proposal> {
     ChunkWritten {
         /// The snapshot.
         snapshot: EntryId,
-        /// Where its next chunk begins; `None` if it is complete.
+        /// The start of the snapshot's next chunk; `None` if the snapshot is complete.
         next: Option<Bytes>,
     },
     /// A snapshot could not be stored: its data was not a state.
@@ -140,7 +140,7 @@ pub enum Input<P = Mutation, R = Proposal> {
     Digested {
         /// The task's epoch.
         epoch: Epoch,
-        /// Its round.
+        /// The comparison's round.
         round: u64,
         /// The digest.
         digest: Digest,

@@ -1,5 +1,5 @@
-//! How far a shell has got with its clients' requests. A lease or a session must not expire while its renewal
-//! waits in a queue, so timeouts follow the intake and not the clock.
+//! Tracks a shell's progress through its clients' requests. A lease or a session must not expire while its
+//! renewal waits in a queue, so timeouts follow the intake and not the clock.
 
 use crate::time::Timestamp;
 
@@ -25,7 +25,7 @@ impl Intake {
         }
     }
 
-    /// So many requests have left the queue.
+    /// Records that this many requests have left the queue.
     pub const fn taken(&mut self, count: usize) {
         if let Some((_, ahead)) = &mut self.mark {
             *ahead = ahead.saturating_sub(count);

@@ -22,7 +22,7 @@ pub(crate) struct Integrity {
     found: Option<Damage>,
     /// Whether a sole voter, which cannot be repaired, has reported the damage.
     reported: bool,
-    /// The comparison that was asked for last, and this node's answer once it is there.
+    /// The latest requested comparison, and this node's answer once it is computed.
     requested: Option<(Epoch, u64)>,
     digest: Option<Digest>,
 }
@@ -65,7 +65,7 @@ impl Integrity {
         !is_past && !self.is_damaged() && compare.bytes <= MAX_COMPARED_BYTES
     }
 
-    /// The answer to a comparison, if it is there.
+    /// The answer to a comparison, if it has been computed.
     pub(crate) fn answer(&self, epoch: Epoch, round: u64) -> Option<Compared> {
         let is_requested = self.requested == Some((epoch, round));
         let digest = self.digest.filter(|_| is_requested)?;

@@ -23,7 +23,7 @@ pub struct Unreadable;
 /// Why a request was not authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuthorizationError {
-    /// Its user lacks a right.
+    /// The request's user lacks a right.
     Denied(Denial),
     /// The state is damaged.
     Unreadable,
@@ -165,7 +165,7 @@ pub trait Machine {
     }
 }
 
-/// What a leader knows when its machine [leads](Machine::lead), and what the machine asks of it.
+/// The leader's input to [`Machine::lead`], and the machine's requests to the leader.
 #[derive(Debug)]
 pub struct LeaderTurn<'a> {
     /// The time.
@@ -203,7 +203,7 @@ pub struct LeaseRequest {
 
 /// A client's request for a change, before the leader has evaluated it.
 pub trait Request: Clone + fmt::Debug {
-    /// Its identity: a retry carries the same.
+    /// The request's identity, which a retry repeats.
     fn id(&self) -> RequestId;
 
     /// A version that the client knew to be committed before it sent this for the first time.

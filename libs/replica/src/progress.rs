@@ -28,7 +28,7 @@ pub(crate) struct Progress {
     advanced: Timestamp,
     /// The last commit version sent to it.
     pub(crate) commit_sent: Version,
-    /// When it last answered anything.
+    /// When the replica last answered anything.
     pub(crate) heard: Timestamp,
     /// `heard`, advanced by the leader's own pauses since.
     excused: Timestamp,
@@ -58,9 +58,9 @@ pub(crate) enum Phase {
     },
     /// Appends are pipelined.
     Streaming,
-    /// It needs a snapshot.
+    /// The replica needs a snapshot.
     Restoring {
-        /// When it was last told to restore.
+        /// When the replica was last told to restore.
         notified: Timestamp,
     },
 }
@@ -97,7 +97,7 @@ impl Progress {
         now.since(self.heard.max(self.excused))
     }
 
-    /// The leader was paused, and could not hear it.
+    /// Discounts a pause of the leader, during which it could not hear the replica.
     pub(crate) fn excuse(&mut self, now: Timestamp, pause: Duration) {
         self.excused = now.min(self.heard.max(self.excused) + pause);
     }

@@ -1,4 +1,4 @@
-//! What a leader has to know of a [`Proposal`] before its machine evaluates it.
+//! The properties of a [`Proposal`] that a leader needs before its machine evaluates it.
 
 use bytes::Bytes;
 use quorumkv_protocol::client::WriteRequest;

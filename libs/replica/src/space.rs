@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::leader::Leader;
 use crate::machine::Machine;
 
-/// What a leader knows of a member's disk.
+/// The condition of a member's disk, as the leader knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Disk {
     Usable,

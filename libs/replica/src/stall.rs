@@ -15,9 +15,9 @@ use crate::time::Timestamp;
 /// How a follower's disk keeps it from following. Its text is for display.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stall {
-    /// Its log does not sync, so it casts no votes. It still applies entries from memory.
+    /// The follower's log does not sync, so it casts no votes. It still applies entries from memory.
     Log,
-    /// It applies nothing, so its clients need another node.
+    /// The follower applies nothing, so its clients need another node.
     State,
 }
 

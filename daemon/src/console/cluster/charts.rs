@@ -14,7 +14,7 @@ const HEIGHT: u64 = 1_000;
 /// A chart spans at least this many seconds.
 const MIN_SECONDS: usize = 60;
 
-/// What a zero means. A second without requests has no latency.
+/// The meaning of a zero in a chart. A second without requests has no latency.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Zero {
     IsValue,

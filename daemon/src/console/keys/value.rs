@@ -58,7 +58,7 @@ pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>
     Ok(if item.value.len() > MAX_LIVE_BYTES { page.live(Live::Probe) } else { page })
 }
 
-/// As much of a value as a page shows.
+/// Renders the part of a value that fits on a page.
 pub(super) async fn excerpt(client: &ConsoleClient, value: Bytes, format: Option<Format>) -> Outcome<Markup> {
     client.render(move || block(&value[..value.len().min(MAX_SHOWN_BYTES)], value.len(), format)).await
 }

@@ -1,4 +1,4 @@
-//! Who sends requests, and what this node knows about users (docs/design/access.md#enforcement-in-kvd).
+//! The senders of requests, and this node's view of users (docs/design/access.md#enforcement-in-kvd).
 
 mod session;
 
@@ -27,7 +27,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 const USERS_UNKNOWN: &str = "this node does not know the current users and roles, because it is starting, being restored or out of touch: try another node";
 
-/// Who sends the requests of a connection.
+/// The sender of a connection's requests.
 #[derive(Clone, Debug)]
 pub(crate) enum Principal {
     Anonymous,
@@ -45,7 +45,7 @@ pub(crate) struct User {
     is_from_file: bool,
 }
 
-/// What a password is checked against, and whom a correct one proves.
+/// The verifier of a password, and the principal that a correct password proves.
 #[derive(Debug)]
 pub(crate) struct Credential {
     pub(crate) verifier: Verifier,
@@ -161,7 +161,7 @@ impl Users {
         Ok(verifier.map(|verifier| Credential { verifier, principal: Principal::User(user) }))
     }
 
-    /// Whom the certificate of a connection proves.
+    /// The principal that the certificate of a connection proves.
     pub(crate) fn principal_of(&self, caller: &Caller) -> Principal {
         match caller.user() {
             _ if caller.is_node() => Principal::Node,

@@ -33,7 +33,7 @@ static NONE: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::none()));
 #[derive(Clone)]
 pub(crate) struct Session {
     shared: Arc<Shared>,
-    /// What [`changed`](Self::changed) has seen. It is made by the first call.
+    /// The sources that [`changed`](Self::changed) observes. Its first call creates them.
     seen: Option<Box<Sources>>,
 }
 
@@ -124,12 +124,12 @@ impl Session {
         }
     }
 
-    /// Whether it may see the results of a transaction's gets.
+    /// Whether the principal may see the results of a transaction's gets.
     pub(crate) fn permits_gets(&self, transaction: &Transaction) -> bool {
         self.with_rights(|rights| Ok(rights.permits_gets(transaction))).unwrap_or(false)
     }
 
-    /// Its current rights.
+    /// The principal's current rights.
     pub(crate) fn rights(&self) -> Result<Arc<Rights>, Failure> {
         if self.has_stored_rights() && !self.shared.node.users.knows_users() {
             return Err(users_unknown());

@@ -24,7 +24,7 @@ pub(super) struct Access {
     /// At least one.
     pub(super) endpoints: Vec<String>,
     tls: Option<ClientTls>,
-    /// That of `tls`, if this client has a certificate.
+    /// The trusted authorities of `tls`, if this client has a certificate.
     trust: Option<Trust>,
     pub(super) login: Option<AuthenticateRequest>,
 }

@@ -87,7 +87,7 @@ impl Accounts {
         is_closed.then_some(CLOSED).into_iter().chain(roles).chain(self.users.iter().map(user)).collect()
     }
 
-    /// What will not work as in etcd.
+    /// Warnings about the users and roles that will not work as in etcd.
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.losses.clone();
         let lacking: Vec<_> =
@@ -152,7 +152,7 @@ impl Accounts {
         }
     }
 
-    /// Checks the limits, with room for the settings and one password.
+    /// Checks the limits, and leaves space for the settings and one password.
     fn reserve(&mut self, record: &Record) -> Result<(), Rejection> {
         record.validate()?;
         Limit::AccessRows.check(self.users.len() + self.roles.len() + 2)?;

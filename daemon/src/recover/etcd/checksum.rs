@@ -45,7 +45,7 @@ impl fmt::Display for Checksum {
     }
 }
 
-/// What etcd and the state both have.
+/// The checksum and the leases on which etcd and the state agree.
 pub(super) struct Verified {
     pub(super) checksum: Checksum,
     /// The leases that have keys.

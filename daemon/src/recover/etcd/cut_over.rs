@@ -26,10 +26,10 @@ const POLL: Duration = Duration::from_millis(50);
 /// The default for `--quiet-period`.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// The same while an API server of Kubernetes is registered. An idle one writes every 10 seconds.
+/// The quiet period while an API server of Kubernetes is registered. An idle one writes every 10 seconds.
 const QUIET_WITH_KUBERNETES: Duration = Duration::from_secs(12);
 
-/// Where API servers register while they run.
+/// The prefix under which API servers register while they run.
 const API_SERVERS: &[u8] = b"/registry/masterleases/";
 
 /// The verification begins after this much of the quiet period, because each write makes it void.

@@ -60,7 +60,7 @@ pub enum EtcdError {
     Orphan {
         /// The key.
         key: String,
-        /// Its lease.
+        /// The key's lease.
         lease: LeaseId,
     },
     /// No copy got through before etcd compacted its revision.
@@ -90,9 +90,9 @@ pub enum EtcdError {
     Mismatch {
         /// The revision that was compared.
         revision: Version,
-        /// What the copy has.
+        /// A summary of the keys in the copy.
         found: String,
-        /// What etcd has.
+        /// A summary of the keys in etcd.
         expected: String,
     },
 }

@@ -41,7 +41,7 @@ pub(super) struct Mirror<'a> {
     pub(super) sizes: Sizes,
 }
 
-/// What a read of all keys has found.
+/// The result of reading all keys.
 pub(super) struct Pass {
     last_write: Write,
     pub(super) keys: u64,
@@ -50,11 +50,11 @@ pub(super) struct Pass {
 
 /// A write of one of etcd's clients.
 pub(super) struct Write {
-    /// Its revision, or a later one.
+    /// The write's revision, or a later one.
     pub(super) revision: Version,
-    /// When it was noticed.
+    /// When the write was noticed.
     pub(super) seen: Instant,
-    /// What it has changed.
+    /// A description of the change.
     pub(super) what: String,
 }
 

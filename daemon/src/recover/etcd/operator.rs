@@ -1,4 +1,4 @@
-//! The operator's word that ends `--follow`.
+//! Waits for the operator's confirmation, which ends `--follow`.
 
 use std::io::{self, IsTerminal};
 

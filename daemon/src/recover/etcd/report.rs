@@ -11,7 +11,7 @@ use crate::recover::new::NewCluster;
 const HISTORY: &str =
     "history: etcd's is not copied, so watches and reads of earlier revisions fail as compacted";
 
-/// What is known before anything is made.
+/// The facts about etcd that are known before a cluster is created.
 pub(super) struct Findings {
     /// etcd's id of its cluster.
     pub(super) cluster: String,

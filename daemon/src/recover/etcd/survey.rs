@@ -1,4 +1,4 @@
-//! Finds what etcd has besides its keys and leases, and what of that will not work after a move.
+//! Finds etcd's users and settings, and warns about those that will not work after a move.
 
 use std::io;
 
@@ -60,7 +60,7 @@ impl Survey {
         Ok(Self { accounts, needs_certificate, with_users, others })
     }
 
-    /// The same with users and roles that were read later.
+    /// Replaces the users and roles with ones that were read later.
     pub(super) fn with(self, accounts: Accounts) -> Self {
         Self { accounts, ..self }
     }

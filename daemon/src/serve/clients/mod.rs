@@ -47,7 +47,7 @@ pub(crate) struct Clients {
 /// The message of a node that reaches too few others.
 pub(crate) const CUT_OFF: &str = "this node cannot reach a majority of the members, or its disk is stalled or full; the request was not applied: try another node";
 
-/// What a handshake has established about the other end of a connection.
+/// The other end of a connection, as the handshake has established it.
 pub(super) struct Remote {
     pub(super) origin: Origin,
     pub(super) principal: Principal,

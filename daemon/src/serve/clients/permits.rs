@@ -121,7 +121,7 @@ const fn is_evaluated_by_leader(request: &AnyRequest) -> bool {
     )
 }
 
-/// Whether this is how a forwarder finds out that the leader is alive.
+/// Whether the request is a forwarder's check that the leader is alive.
 const fn is_probe(request: &AnyRequest) -> bool {
     matches!(request, AnyRequest::Base(Request::Status))
 }

@@ -173,7 +173,7 @@ impl Read {
         None
     }
 
-    /// Whether it needs no blocking thread.
+    /// Whether the read needs no blocking thread.
     fn is_inline(&self, node: &Node) -> bool {
         match self.single_key() {
             Some((key, projection)) => node.state().is_resident(key, projection.into()),
@@ -181,7 +181,7 @@ impl Read {
         }
     }
 
-    /// Whether it reads only a few keys.
+    /// Whether the read touches only a few keys.
     fn is_short(&self) -> bool {
         match self {
             Self::Query { transaction, .. } => {

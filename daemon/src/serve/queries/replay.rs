@@ -26,7 +26,8 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// What a leader keeps of a command that it hands to its replica. `None` if no branch has a get.
+    /// The part of a command that a leader retains when it proposes the command. `None` if no branch has a
+    /// get.
     pub(crate) fn of(command: &Command, deadline: Instant) -> Option<Self> {
         let Command::Transaction(transaction) = command else { return None };
         // Keys and values are shared, and the path will stand for the tests.
@@ -81,7 +82,7 @@ impl Replay {
         reply.session().is_none_or(|session| session.permits_gets(&self.transaction))
     }
 
-    /// Whether it reads only a few keys. A put before a get looks up its key too.
+    /// Whether the replay reads only a few keys. A put before a get looks up its key too.
     fn is_short(&self, path: Path) -> bool {
         let steps = self.transaction.steps_on(path);
         steps.len() <= MAX_INLINE_KEYS && are_few_keys(steps.into_iter().filter_map(span_of_get))

@@ -20,7 +20,7 @@ use crate::server::transport::Transport;
 /// The bytes that a server may send on a stream that is not being read.
 const STREAM_WINDOW: u32 = 4 << 20;
 
-/// The same for all streams. It is the maximum, so that unread streams do not stall the others.
+/// The window of all streams together. It is the maximum, so that unread streams do not stall the others.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 
 /// The largest frame that a server may send.

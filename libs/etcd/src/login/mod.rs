@@ -1,4 +1,4 @@
-//! Who is calling (docs/design/etcd-logins.md).
+//! Identifies the caller (docs/design/etcd-logins.md).
 //!
 //! | Module | Job |
 //! |---|---|
@@ -20,12 +20,12 @@ pub use self::peer::Peer;
 use self::token::Presented;
 pub(crate) use self::user::{Credential, User};
 
-/// For whom a procedure is.
+/// The callers that a procedure admits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Audience {
-    /// Also for callers who have not logged in where they must.
+    /// All callers, even those without a login where one is required.
     Anyone,
-    /// For those who have logged in, or need not.
+    /// Callers that have logged in, or need no login.
     Clients,
     /// As `Clients`, but never for anonymous callers where logins count.
     Managers,
@@ -38,7 +38,7 @@ pub(crate) struct RetainedRequest {
     pub(crate) subject: Option<RowKey>,
 }
 
-/// Where a call comes from, and what its admission has found.
+/// The source of a call, and the results of its admission.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) peer: Arc<Peer>,
@@ -46,9 +46,9 @@ pub(crate) struct Origin {
     pub(crate) path: &'static str,
     pub(crate) audience: Audience,
     pub(crate) token: Option<Presented>,
-    /// Not set for an anonymous call.
+    /// The caller. Not set for an anonymous call.
     pub(crate) user: OnceLock<Arc<User>>,
-    /// Not set for an anonymous call. It is checked again whenever the call reads.
+    /// The request, which is checked again whenever the call reads. Not set for an anonymous call.
     pub(crate) request: OnceLock<Arc<RetainedRequest>>,
     /// Held by a call that runs before any login on its connection.
     pub(crate) place: OnceLock<Arc<OwnedSemaphorePermit>>,

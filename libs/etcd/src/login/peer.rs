@@ -54,7 +54,7 @@ impl Peer {
         Arc::new(peer)
     }
 
-    /// Whether it has shown a user's certificate, a correct password or a valid token.
+    /// Whether the client has shown a user's certificate, a correct password or a valid token.
     #[must_use]
     pub fn has_logged_in(&self) -> bool {
         self.logged_in.is_cancelled()

@@ -23,11 +23,11 @@ const MAX_TEXT_BYTES: usize = 512;
 
 const TAG_BYTES: usize = 32;
 
-/// What a client has sent as its token.
+/// A token as a client has sent it, not yet verified.
 #[derive(Clone)]
 pub(crate) struct Presented(Arc<[u8]>);
 
-/// What a token says.
+/// The content of a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Claims {
     /// The version that the signing node had applied. A node that is behind it cannot judge the token yet.

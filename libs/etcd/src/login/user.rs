@@ -30,10 +30,10 @@ struct Known {
     current: CurrentRights,
 }
 
-/// What a user logs in with.
+/// The data against which a user's login is checked.
 pub(crate) struct Credential {
     pub(crate) verifier: Verifier,
-    /// The same on all nodes, and different for each password. Tokens are signed with it.
+    /// The secret that signs tokens. It is equal on all nodes, and different for each password.
     pub(crate) fingerprint: Secret,
 }
 

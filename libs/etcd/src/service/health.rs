@@ -36,7 +36,7 @@ pub(crate) struct Page {
     pub(crate) body: String,
 }
 
-/// What a GET asks for.
+/// The check that a GET requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Probe {
     Version,

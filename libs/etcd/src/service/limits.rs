@@ -12,10 +12,10 @@ pub struct RequestLimits {
 }
 
 impl RequestLimits {
-    /// Those of etcd.
+    /// The default limits of etcd.
     pub const DEFAULT: Self = Self { bytes: 1536 << 10, operations: 128 };
 
-    /// What one entry of the log can hold.
+    /// The limits of one entry of the log.
     #[expect(clippy::cast_possible_truncation, reason = "the limits are small constants")]
     pub const HIGHEST: Self = Self {
         bytes: Limit::LargeValueBytes.value() as usize,

@@ -1,4 +1,4 @@
-//! What logins and rights need from a node (docs/design/etcd-logins.md).
+//! The interface to a node's users and rights (docs/design/etcd-logins.md).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub trait Accounts: Send + Sync {
     /// Changes when the [`table`](Self::table) has changed.
     fn tables(&self) -> watch::Receiver<Arc<AccessTable>>;
 
-    /// What a user who has logged in may do now.
+    /// The current rights of a user who has logged in.
     ///
     /// # Errors
     /// The user has been removed, or the state is unavailable.
@@ -39,8 +39,9 @@ pub trait Accounts: Send + Sync {
 /// The rights of a user at one moment.
 #[derive(Clone, Debug)]
 pub struct CurrentRights {
-    /// They decide at this node.
+    /// The rights that this node checks.
     pub rights: Arc<Rights>,
-    /// As whom the leader checks the user's requests. `None` for a user who may do everything in any state.
+    /// The identity under which the leader checks the user's requests. `None` for a user who may do
+    /// everything in any state.
     pub actor: Option<Identity>,
 }

@@ -1,4 +1,4 @@
-//! What the API needs to know about a node and the members of its cluster.
+//! The interface to a node's condition and the members of its cluster.
 
 use futures::future::BoxFuture;
 use quorumkv_protocol::Version;
@@ -47,12 +47,12 @@ pub enum Fault {
 /// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterMember {
-    /// Its id, as in [`Position::member`](super::Position::member).
+    /// The member's id, as in [`Position::member`](super::Position::member).
     pub id: u64,
     /// The `host:port` of its native protocol.
     pub address: String,
     /// The URL at which it serves etcd's API, if it does.
     pub client_url: Option<String>,
-    /// Whether it receives the log, but does not vote.
+    /// Whether the member receives the log, but does not vote.
     pub is_learner: bool,
 }

@@ -1,4 +1,4 @@
-//! What watches need from a node, in the terms of the native protocol (docs/design/watches.md).
+//! The interface to a node's events, in the terms of the native protocol (docs/design/watches.md).
 
 use futures::future::BoxFuture;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};

@@ -1,4 +1,4 @@
-//! What the API needs from a node, in the terms of the native protocol.
+//! The interface between the API and a node, in the terms of the native protocol.
 
 mod accounts;
 mod cluster;

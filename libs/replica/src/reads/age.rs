@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
-/// What samples have proved about the state.
+/// The bound on the state's age that samples have proved.
 #[derive(Debug, Default)]
 pub(super) struct Age {
     /// The state has every entry that was committed before this time.

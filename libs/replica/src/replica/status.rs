@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 /// The status of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Its role.
+    /// The replica's role.
     pub role: NodeRole,
     /// The highest epoch promised.
     pub promise: Epoch,
@@ -49,19 +49,19 @@ pub struct Status {
 /// A node's membership according to its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Membership {
-    /// Its votes count.
+    /// The node's votes count.
     Voter,
-    /// It replicates the log but does not vote.
+    /// The node replicates the log but does not vote.
     Learner,
-    /// Its removal is logged and not committed yet.
+    /// The node's removal is logged and not committed yet.
     Leaving,
-    /// It was removed.
+    /// The node was removed.
     Removed {
         /// The configuration that removed it.
         since: EntryId,
     },
-    /// It has not been a member as far back as its log reaches: it is new, its addition was truncated, or it
-    /// was removed long ago. It promises nothing and answers no samples.
+    /// The node has not been a member as far back as its log reaches: it is new, its addition was truncated,
+    /// or it was removed long ago. It promises nothing and answers no samples.
     Outsider,
 }
 
@@ -74,13 +74,13 @@ pub struct PeerProgress {
     pub matched: Version,
     /// Versions of the leader's log after that.
     pub behind: u64,
-    /// Whether it needs a snapshot, or is receiving one.
+    /// Whether the peer needs a snapshot, or is receiving one.
     pub restoring: bool,
-    /// When it last answered; when this node began to lead, if it has not since.
+    /// When the peer last answered; when this node began to lead, if the peer has not answered since.
     pub heard: Timestamp,
-    /// Whether it answers, so that its vote could count now.
+    /// Whether the peer answers, so that its vote could count now.
     pub live: bool,
-    /// Whether it holds enough to be promoted if it is a learner.
+    /// Whether the peer holds enough to be promoted if it is a learner.
     pub caught_up: bool,
 }
 

@@ -85,7 +85,7 @@ impl Order {
         }
     }
 
-    /// Those after `version`, in order.
+    /// The results after `version`, in order.
     pub(super) fn after(&self, version: Version) -> impl Iterator<Item = (Version, RequestId)> {
         let restored = self.restored.range(version.next()..).map(|(&version, &request)| (version, request));
         let begin = self.applied.partition_point(|&(applied, _)| applied <= version);

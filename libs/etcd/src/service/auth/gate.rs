@@ -1,5 +1,5 @@
-//! The checks of a call: who makes it, before its request is read; whether that user may; and whether that still
-//! holds when it reads, or while it runs.
+//! The checks of a call: authentication before its request is read, authorization of the request, and further
+//! authorizations whenever the call reads and while it runs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,14 +26,14 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const MANAGERS_LOG_IN: &str = "kvd: with --login, only an administrator manages users: give the --cert and --key \
     of one (in the folder `admin` of `kvctl certs init`), or a --user who has the role root";
 
-/// Tells of changes of the users and roles, in the state or in the file.
+/// Reports changes of the users and roles, in the state or in the file.
 pub(in crate::service) struct Changes {
     tables: watch::Receiver<Arc<AccessTable>>,
     files: watch::Receiver<u64>,
 }
 
 impl Changes {
-    /// It is cancel safe.
+    /// Waits for the next change. It is cancel safe.
     pub(in crate::service) async fn next(&mut self) {
         tokio::select! {
             biased;

@@ -43,7 +43,7 @@ const REQUIRED_BY_FLAG: &str = "kvd: this node runs with --login require, which 
 
 const NAME_RULE: &str = "kvd: a name has 1 to 64 letters, digits and characters of ._-@";
 
-/// What a procedure changes.
+/// The changes that a procedure makes.
 #[derive(Default)]
 struct Plan {
     edits: Vec<Edit>,

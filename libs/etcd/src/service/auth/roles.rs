@@ -128,7 +128,7 @@ fn scope(key: &[u8], range_end: &[u8]) -> Option<Scope> {
 }
 
 impl Permission {
-    /// The same rights in kvd; `None` if it has no keys, or an unknown type.
+    /// The permission as a native grant; `None` if it has no keys, or an unknown type.
     #[must_use]
     pub fn grant(&self) -> Option<Grant> {
         let kind = Type::try_from(self.perm_type).ok()?;

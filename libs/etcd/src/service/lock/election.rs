@@ -174,7 +174,7 @@ impl Observer<'_> {
         }
     }
 
-    /// Sends a leader's key unless it was the last one sent, and waits until the client has room for the next.
+    /// Sends a leader's key unless it was the last one sent, and waits until the stream can take the next.
     async fn send(&mut self, leader: KeyValue, version: Version) -> Result<(), Status> {
         if std::mem::replace(&mut self.sent, leader.mod_revision) == leader.mod_revision {
             return Ok(());

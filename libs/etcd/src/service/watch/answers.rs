@@ -24,7 +24,7 @@ const ITEM_BYTES: usize = 128;
 
 /// The events that some watches have next. All of them share these.
 pub(super) struct Events {
-    /// Those of whole revisions, and the revision up to which they are all.
+    /// The events of whole revisions, and the revision up to which they are complete.
     pub(super) complete: Vec<native::Event>,
     pub(super) upto: Version,
     /// A part of the next revision.

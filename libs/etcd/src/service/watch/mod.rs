@@ -44,8 +44,8 @@ const WATCHES_PER_TURN: usize = 256;
 /// A client that has not taken a batch in this time is stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
-/// The memory for the rests of the batches of all stalled clients. It is apart from that for responses, so that
-/// they can keep it for any time, and delay nobody.
+/// The memory for the unsent events of all stalled clients. It is separate from the memory for responses, so
+/// that they can keep it for any time without delaying other calls.
 const STALLED_BYTES: usize = 64 << 20;
 
 /// The memory of a node's stalled watch streams.

@@ -52,7 +52,7 @@ struct Watch {
     wants_puts: bool,
     wants_deletes: bool,
     may_fragment: bool,
-    /// Whether it has got events since the last turn of `progress_notify`.
+    /// Whether the watch has had events since the last turn of `progress_notify`.
     is_active: bool,
 }
 
