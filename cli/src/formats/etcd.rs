@@ -32,7 +32,7 @@ pub(super) fn is_response(text: &[u8]) -> bool {
 pub(super) struct Responses<R> {
     json: Json<R>,
     options: Options,
-    place: Place,
+    state: ParserState,
     answer: EtcdResponse,
     range: Range,
     /// Keys of a range in which no value was seen yet, and their size.
@@ -41,7 +41,7 @@ pub(super) struct Responses<R> {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum ParserState {
     BetweenAnswers,
     InAnswer,
     InKeys,
@@ -115,7 +115,7 @@ impl<R: BufRead> Responses<R> {
         Self {
             json: Json::new(input),
             options,
-            place: Place::BetweenAnswers,
+            state: ParserState::BetweenAnswers,
             answer: EtcdResponse::default(),
             range: Range::default(),
             held: VecDeque::new(),
@@ -125,16 +125,18 @@ impl<R: BufRead> Responses<R> {
 
     /// Reads the next chunk of the input. Returns false at the end.
     fn step(&mut self) -> io::Result<bool> {
-        match (self.place, self.json.peek()?) {
-            (Place::BetweenAnswers, None) => return self.end_input().map(|()| false),
-            (Place::InAnswer | Place::InKeys, None) => {
+        match (self.state, self.json.peek()?) {
+            (ParserState::BetweenAnswers, None) => return self.end_input().map(|()| false),
+            (ParserState::InAnswer | ParserState::InKeys, None) => {
                 return Err(self.json.truncated("the end of etcd's response"));
             }
-            (Place::BetweenAnswers, Some(b'{')) | (Place::InKeys, Some(b']')) => self.place = Place::InAnswer,
-            (Place::InAnswer | Place::InKeys, Some(b',')) => {}
-            (Place::InAnswer, Some(b'}')) => self.end_response()?,
-            (Place::InAnswer, Some(b'"')) => return self.member().map(|()| true),
-            (Place::InKeys, Some(b'{')) => return self.key().map(|()| true),
+            (ParserState::BetweenAnswers, Some(b'{')) | (ParserState::InKeys, Some(b']')) => {
+                self.state = ParserState::InAnswer;
+            }
+            (ParserState::InAnswer | ParserState::InKeys, Some(b',')) => {}
+            (ParserState::InAnswer, Some(b'}')) => self.end_response()?,
+            (ParserState::InAnswer, Some(b'"')) => return self.member().map(|()| true),
+            (ParserState::InKeys, Some(b'{')) => return self.key().map(|()| true),
             (_, Some(_)) => return Err(unexpected(self.json.line(), &self.json.value()?.1)),
         }
         self.json.skip_byte().map(|()| true)
@@ -148,7 +150,7 @@ impl<R: BufRead> Responses<R> {
             None => return Err(self.json.truncated("the end of etcd's response")),
         }
         if name == b"\"kvs\"" && self.json.peek()? == Some(b'[') {
-            self.place = Place::InKeys;
+            self.state = ParserState::InKeys;
             return self.json.skip_byte();
         }
         let (line, value) = self.json.value()?;
@@ -198,7 +200,7 @@ impl<R: BufRead> Responses<R> {
         let answer = std::mem::take(&mut self.answer);
         let EtcdResponse { keys, count, more, .. } = answer;
         let line = self.json.line();
-        self.place = Place::BetweenAnswers;
+        self.state = ParserState::BetweenAnswers;
         if keys == 0 && count > 0 {
             let problem =
                 format!("etcd's response counts {count} keys and has none: get them without --count-only");

@@ -90,7 +90,7 @@ struct Driver {
 
 /// The questions to the other nodes for their oldest versions, and the best answer so far with its node.
 #[derive(Default)]
-struct Survey {
+struct OldestVersionPoll {
     answers: JoinSet<Option<(Version, usize)>>,
     best: Option<(Version, usize)>,
 }
@@ -170,11 +170,11 @@ impl Driver {
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Silence is counted in ticks, so that a pause of this process is not blamed on the node.
         let (mut quiet_ticks, mut used) = (0, Instant::now());
-        let mut survey = Survey::default();
+        let mut poll = OldestVersionPoll::default();
         loop {
             let has_stranded = self.send_requests(&mut connection);
-            if has_stranded && survey.answers.is_empty() {
-                self.ask_others(&mut survey);
+            if has_stranded && poll.answers.is_empty() {
+                self.ask_others(&mut poll);
             }
             tokio::select! {
                 transfer = connection.transfer() => if matches!(transfer?, Transfer::Received) {
@@ -184,9 +184,9 @@ impl Driver {
                     yield_now().await;
                 },
                 () = self.registry.has_requests.notified() => used = Instant::now(),
-                answer = survey.answers.join_next(), if has_stranded => {
-                    survey.best = survey.best.into_iter().chain(answer.and_then(Result::ok).flatten()).min();
-                    if survey.answers.is_empty() && self.moves_to(survey.best.take()) {
+                answer = poll.answers.join_next(), if has_stranded => {
+                    poll.best = poll.best.into_iter().chain(answer.and_then(Result::ok).flatten()).min();
+                    if poll.answers.is_empty() && self.moves_to(poll.best.take()) {
                         return Ok(());
                     }
                 }
@@ -230,10 +230,10 @@ impl Driver {
     }
 
     /// Asks the other nodes on connections of their own, so that the other watches continue meanwhile.
-    fn ask_others(&self, survey: &mut Survey) {
+    fn ask_others(&self, poll: &mut OldestVersionPoll) {
         for (node, endpoint) in self.endpoints.iter().enumerate().filter(|(node, _)| *node != self.node) {
             let (endpoint, context) = (endpoint.clone(), Arc::clone(&self.context));
-            survey.answers.spawn(async move {
+            poll.answers.spawn(async move {
                 let oldest =
                     timeout(context.timeouts.silence, WatchConnection::oldest_at(&endpoint, &context));
                 Some((oldest.await.ok()??, node))

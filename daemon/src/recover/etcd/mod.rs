@@ -1,6 +1,6 @@
 //! `kvd restore --from-etcd`: creates a new cluster from a running etcd (docs/moving.md).
 //!
-//! A [`Survey`] first names what will not work.
+//! A [`Preflight`] first names what will not work.
 //! A [`Mirror`] copies the keys at one revision, and then applies etcd's later revisions as entries with the same
 //! versions. The [`cut_over`] waits until nothing writes any more, and verifies the result.
 
@@ -13,9 +13,9 @@ mod item;
 mod mirror;
 mod operator;
 mod pages;
+mod preflight;
 mod report;
 mod source;
-mod survey;
 mod watch;
 
 use std::fmt::Arguments;
@@ -38,9 +38,9 @@ use access::Access;
 use cut_over::Copied;
 use mirror::{Mirror, Pass};
 use operator::Operator;
+use preflight::Preflight;
 use report::{Findings, Moved};
 use source::Source;
-use survey::Survey;
 
 /// Makes the first node of a new cluster from etcd.
 pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Result<(), RecoverError> {
@@ -50,22 +50,22 @@ pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Resul
     let mut source = runtime.block_on(Source::connect(access))?;
     let bump = flags.bump.unwrap_or_else(|| bump::default(SystemTime::now(), SystemTime::now()));
     bump::apply(runtime.block_on(source.revision())?, bump)?;
-    let survey = runtime.block_on(Survey::take(&mut source, !flags.without_users))?;
+    let preflight = runtime.block_on(Preflight::run(&mut source, !flags.without_users))?;
     let text = if flags.etcd.dry_run {
-        runtime.block_on(check(source, survey, flags.json))?
+        runtime.block_on(check(source, preflight, flags.json))?
     } else {
-        for warning in survey.warnings() {
+        for warning in preflight.warnings() {
             note(format_args!("warning: {warning}"));
         }
         let target = Target::claim(&flags.to, Operation::Restore)?;
         let (built, mut result) = (target.work_directory().join("new"), None);
         let made = NewCluster::make(&built, address, |state| {
             let (copied, findings, sizes) =
-                result.insert(runtime.block_on(copy(source, survey, state, flags))?);
+                result.insert(runtime.block_on(copy(source, preflight, state, flags))?);
             let skipped_to = bump::apply(copied.revision, bump)?;
             let inheritance =
                 loader::inheritance(Some(Retention::default()), skipped_to, copied.leases.clone(), sizes);
-            Ok(Inheritance { access: findings.survey.records(), ..inheritance })
+            Ok(Inheritance { access: findings.preflight.records(), ..inheritance })
         })?;
         target.finish(&built)?;
         let (copied, findings, _) = result.expect("it was copied");
@@ -76,14 +76,14 @@ pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Resul
 }
 
 /// Reads all keys, and stores none. Returns the report.
-async fn check(mut source: Source, survey: Survey, is_json: bool) -> Result<String, RecoverError> {
+async fn check(mut source: Source, preflight: Preflight, is_json: bool) -> Result<String, RecoverError> {
     let Pass { keys, sizes, .. } = mirror::read_all(&mut source, None).await?;
-    Ok(findings(&source, survey, &sizes).report(keys, is_json))
+    Ok(findings(&source, preflight, &sizes).report(keys, is_json))
 }
 
 async fn copy(
     source: Source,
-    survey: Survey,
+    preflight: Preflight,
     state: &State,
     flags: &RestoreFlags,
 ) -> Result<(Copied, Findings, Sizes), RecoverError> {
@@ -97,12 +97,12 @@ async fn copy(
         cut_over::follow(&mut mirror, operator).await?;
     }
     let (copied, accounts) = cut_over::finish(&mut mirror, &flags.etcd).await?;
-    Ok((copied, findings(&mirror.source, survey.with(accounts), &mirror.sizes), mirror.sizes))
+    Ok((copied, findings(&mirror.source, preflight.with(accounts), &mirror.sizes), mirror.sizes))
 }
 
-fn findings(source: &Source, survey: Survey, sizes: &Sizes) -> Findings {
-    let warnings = survey.warnings().into_iter().chain(sizes.warning()).collect();
-    Findings { cluster: format!("{:x}", source.cluster()), survey, warnings }
+fn findings(source: &Source, preflight: Preflight, sizes: &Sizes) -> Findings {
+    let warnings = preflight.warnings().into_iter().chain(sizes.warning()).collect();
+    Findings { cluster: format!("{:x}", source.cluster()), preflight, warnings }
 }
 
 /// Tells the operator what happens.

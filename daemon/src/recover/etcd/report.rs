@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::cut_over::Copied;
-use super::survey::Survey;
+use super::preflight::Preflight;
 use crate::recover::new::NewCluster;
 
 const HISTORY: &str =
@@ -15,17 +15,17 @@ const HISTORY: &str =
 pub(super) struct Findings {
     /// etcd's id of its cluster.
     pub(super) cluster: String,
-    pub(super) survey: Survey,
+    pub(super) preflight: Preflight,
     pub(super) warnings: Vec<String>,
 }
 
 impl Findings {
     /// The report of `--dry-run`.
     pub(super) fn report(&self, keys: u64, is_json: bool) -> String {
-        let Self { cluster, survey, warnings } = self;
+        let Self { cluster, preflight, warnings } = self;
         if is_json {
             let etcd = json!({ "cluster": cluster, "keys": keys.to_string() });
-            return json!({ "etcd": etcd, "access": survey.json(), "warnings": warnings, "made": null })
+            return json!({ "etcd": etcd, "access": preflight.json(), "warnings": warnings, "made": null })
                 .to_string();
         }
         format!(
@@ -36,7 +36,7 @@ impl Findings {
 
     fn text(&self) -> String {
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        self.survey
+        self.preflight
             .text()
             .into_iter()
             .chain([HISTORY.to_owned()])
@@ -92,7 +92,7 @@ impl Moved {
                 "keys": checksum.keys().to_string(),
                 "checksum": checksum.to_string(),
             },
-            "access": self.findings.survey.json(),
+            "access": self.findings.preflight.json(),
             "warnings": self.findings.warnings,
             "bump": self.bump.to_string(),
             "made": self.made.json(),

@@ -51,7 +51,7 @@ pub(crate) struct Origin {
     /// The request, which is checked again whenever the call reads. Not set for an anonymous call.
     pub(crate) request: OnceLock<Arc<RetainedRequest>>,
     /// Held by a call that runs before any login on its connection.
-    pub(crate) place: OnceLock<Arc<OwnedSemaphorePermit>>,
+    pub(crate) login_permit: OnceLock<Arc<OwnedSemaphorePermit>>,
 }
 
 impl Requires for RetainedRequest {
@@ -81,7 +81,7 @@ impl Origin {
             token,
             user: OnceLock::new(),
             request: OnceLock::new(),
-            place: OnceLock::new(),
+            login_permit: OnceLock::new(),
         }
     }
 

@@ -23,7 +23,7 @@ pub struct Peer {
     logged_in: CancellationToken,
     /// The user of the last valid token. Most connections only ever have one.
     last: Mutex<Option<Arc<User>>>,
-    places: Arc<Semaphore>,
+    login_permits: Arc<Semaphore>,
 }
 
 impl Peer {
@@ -46,7 +46,7 @@ impl Peer {
             refusal,
             logged_in: CancellationToken::new(),
             last: Mutex::new(None),
-            places: Arc::new(Semaphore::new(CALLS_BEFORE_LOGIN)),
+            login_permits: Arc::new(Semaphore::new(CALLS_BEFORE_LOGIN)),
         };
         if certified.is_some() {
             peer.note_login();
@@ -81,9 +81,9 @@ impl Peer {
         self.logged_in.cancel();
     }
 
-    /// A place for a call before the first login.
-    pub(crate) fn take_place(&self) -> Result<OwnedSemaphorePermit, Status> {
-        Arc::clone(&self.places).try_acquire_owned().map_err(|_| Status::TOO_MANY_REQUESTS)
+    /// A permit for a call before the first login.
+    pub(crate) fn take_login_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
+        Arc::clone(&self.login_permits).try_acquire_owned().map_err(|_| Status::TOO_MANY_REQUESTS)
     }
 
     /// The user of a token, if it is the last one that was valid on this connection.

@@ -17,13 +17,13 @@ const CATCHING_UP: &str = "This broker is catching up, and does not know the use
 
 /// The client of an HTTP request.
 #[derive(Clone, Debug)]
-pub(super) struct Visitor {
+pub(super) struct ConsoleClient {
     principal: Principal,
     address: SocketAddr,
     catalog: Arc<Catalog>,
 }
 
-impl Visitor {
+impl ConsoleClient {
     /// Checks the certificate or the password of a request. The error is the response.
     pub(super) async fn authenticate(
         directory: &Directory,

@@ -22,10 +22,10 @@ pub struct Inspector(mpsc::Sender<Query>);
 
 /// A question to the owner.
 #[derive(Debug)]
-pub struct Query(Question);
+pub struct Query(QueryKind);
 
 #[derive(Debug)]
-enum Question {
+enum QueryKind {
     Settings(String, oneshot::Sender<BTreeMap<String, String>>),
     Notes(Vec<String>, usize, oneshot::Sender<Vec<Option<String>>>),
     Offsets(String, oneshot::Sender<BTreeMap<PartitionId, i64>>),
@@ -41,20 +41,20 @@ impl Inspector {
 
     /// The settings of a topic that override the defaults.
     pub(super) fn settings(&self, topic: &str) -> Option<BTreeMap<String, String>> {
-        self.ask(|reply| Question::Settings(topic.to_owned(), reply))
+        self.ask(|reply| QueryKind::Settings(topic.to_owned(), reply))
     }
 
     /// The note of each group; `None` for those that exceed `max_bytes` together.
     pub(super) fn notes(&self, groups: Vec<String>, max_bytes: usize) -> Option<Vec<Option<String>>> {
-        self.ask(|reply| Question::Notes(groups, max_bytes, reply))
+        self.ask(|reply| QueryKind::Notes(groups, max_bytes, reply))
     }
 
     /// The committed offsets of a group.
     pub(super) fn offsets(&self, group: &str) -> Option<BTreeMap<PartitionId, i64>> {
-        self.ask(|reply| Question::Offsets(group.to_owned(), reply))
+        self.ask(|reply| QueryKind::Offsets(group.to_owned(), reply))
     }
 
-    fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Option<T> {
+    fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> QueryKind) -> Option<T> {
         let (reply, answer) = oneshot::channel();
         self.0.blocking_send(Query(question(reply))).ok()?;
         answer.blocking_recv().ok()
@@ -66,11 +66,11 @@ impl Query {
     pub fn answer(self, state: &State) {
         let group = |name: &str| state.groups.get(name).filter(|_| !is_reserved(name));
         match self.0 {
-            Question::Settings(topic, reply) => {
+            QueryKind::Settings(topic, reply) => {
                 let settings = state.named(&topic).map(|(_, topic)| topic.settings.clone());
                 let _ = reply.send(settings.unwrap_or_default());
             }
-            Question::Notes(names, mut left, reply) => {
+            QueryKind::Notes(names, mut left, reply) => {
                 let notes = names.iter().map(|name| {
                     let note = group(name).map_or("", Group::note);
                     left = left.checked_sub(note.len().saturating_sub(SMALL_NOTE_BYTES))?;
@@ -78,7 +78,7 @@ impl Query {
                 });
                 let _ = reply.send(notes.collect());
             }
-            Question::Offsets(name, reply) => {
+            QueryKind::Offsets(name, reply) => {
                 let committed = group(&name).into_iter().flat_map(Group::committed);
                 let _ = reply.send(committed.map(|it| (it.partition, it.offset)).collect());
             }

@@ -13,7 +13,7 @@ use quorumkv_secure::scram::Verifier;
 use quorumkv_server::admin::{self, Monitored, Readiness};
 use tokio::sync::watch;
 
-use super::access::Visitor;
+use super::access::ConsoleClient;
 use crate::console::view::{Group, Topic, View};
 use crate::directory::Directory;
 
@@ -63,7 +63,7 @@ impl Monitored for Admin {
         let (security, view) = (&self.directory.security, Arc::clone(&self.view.borrow()));
         // Without TLS, the metrics ask for no login.
         let is_stranger = security.login() == Mode::Require && security.tls() == Mode::Off;
-        let view = Visitor::new(&self.directory, user, address)?.filter(view);
+        let view = ConsoleClient::new(&self.directory, user, address)?.filter(view);
         Some(registry(&view, if is_stranger { Names::Hidden } else { self.names }))
     }
 

@@ -33,7 +33,7 @@ use quorumkv_server::listener::Listener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use self::access::Visitor;
+use self::access::ConsoleClient;
 pub(crate) use self::goals::{Goal, TOPIC as GOALS};
 use self::inspector::Inspector;
 use self::pages::{Rendered, Visit};
@@ -111,7 +111,7 @@ async fn admit(
     if let Err(refusal) = guard::check(&request, &console.names, "--advertised") {
         return refusal.into_response();
     }
-    match Visitor::authenticate(&console.directory, &peer, request.headers()).await {
+    match ConsoleClient::authenticate(&console.directory, &peer, request.headers()).await {
         Ok(visitor) => request.extensions_mut().insert(visitor),
         Err(refusal) => return refusal,
     };
@@ -124,7 +124,7 @@ async fn admit(
 fn page(limit: &'static Semaphore, render: fn(&Visit) -> Rendered) -> MethodRouter<Console> {
     type Parameters = Result<Path<BTreeMap<String, String>>, PathRejection>;
     get(move |State(console): State<Console>, Extension(visitor), path: Parameters, uri: Uri| async move {
-        let (visitor, path): (Visitor, _) = (visitor, path.map(|path| path.0).unwrap_or_default());
+        let (visitor, path): (ConsoleClient, _) = (visitor, path.map(|path| path.0).unwrap_or_default());
         let permit = limit.acquire().await;
         let rendered = tokio::task::spawn_blocking(move || {
             // The thread keeps the permit even if the client leaves.

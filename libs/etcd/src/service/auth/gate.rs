@@ -61,7 +61,7 @@ impl Service {
 
     async fn admit_origin(&self, call: &Call, origin: &Origin) -> Result<(), Status> {
         if self.accounts.login() == Mode::Require && !origin.peer.has_logged_in() {
-            let _ = origin.place.set(Arc::new(origin.peer.take_place()?));
+            let _ = origin.login_permit.set(Arc::new(origin.peer.take_login_permit()?));
         }
         let user = match &origin.token {
             Some(token) => self.user_of(call, origin, token).await.map(Some),

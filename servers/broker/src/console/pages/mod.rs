@@ -20,7 +20,7 @@ use quorumkv_console::frame::{Frame, Live};
 use quorumkv_console::query::Query;
 use quorumkv_console::value;
 
-use super::access::Visitor;
+use super::access::ConsoleClient;
 use super::inspector::Inspector;
 use super::view::{Topic, View};
 use crate::core::log::PartitionId;
@@ -46,7 +46,7 @@ pub(super) struct Visit {
     pub(super) view: Arc<View>,
     pub(super) store: Arc<Store>,
     pub(super) inspector: Inspector,
-    pub(super) visitor: Visitor,
+    pub(super) visitor: ConsoleClient,
     /// The parameters in the path.
     pub(super) path: BTreeMap<String, String>,
     pub(super) query: Query,

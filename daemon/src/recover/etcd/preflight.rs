@@ -30,8 +30,8 @@ const CERTIFICATES_AND_USERS: &str = "etcd requires a client certificate even fo
 const OTHER_PORT: &str = "etcd also has a port with TLS, which may require client certificates, but the copy is as open as this \
     plain one: copy through the https:// URL, or start the nodes with --secure";
 
-/// The findings.
-pub(super) struct Survey {
+/// The results of the checks before a move.
+pub(super) struct Preflight {
     accounts: Accounts,
     needs_certificate: bool,
     /// Whether the operator wants the users, and with them the need for a login.
@@ -40,8 +40,8 @@ pub(super) struct Survey {
     others: Vec<String>,
 }
 
-impl Survey {
-    pub(super) async fn take(source: &mut Source, with_users: bool) -> Result<Self, EtcdError> {
+impl Preflight {
+    pub(super) async fn run(source: &mut Source, with_users: bool) -> Result<Self, EtcdError> {
         let accounts = Accounts::read(source).await?;
         let (access, endpoint) = (&source.access, source.endpoint());
         let (needs_certificate, v2, variables) = tokio::join!(
