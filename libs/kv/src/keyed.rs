@@ -63,8 +63,9 @@ impl<S: StateView> Keyed<S> {
 
     fn next_compaction(&mut self, turn: &LeaderTurn) -> Option<Mutation> {
         let settings = self.settings();
-        let history = (settings.history?, settings.compacted);
-        let compacted = self.compactor.next_mark(&self.state, self.overlay.applied(), history, turn)?;
+        let (applied, retention) = (self.overlay.applied(), settings.history?);
+        let compacted =
+            self.compactor.next_mark(&self.state, applied, retention, settings.compacted, turn)?;
         let controls = vec![Control::Settings(ClusterSettings { compacted, ..settings })];
         Some(Mutation { controls, ..Mutation::default() })
     }

@@ -64,7 +64,8 @@ impl Compactor {
         &mut self,
         state: &impl StateView,
         applied: Version,
-        (retention, compacted): (Retention, Version),
+        retention: Retention,
+        compacted: Version,
         turn: &LeaderTurn,
     ) -> Option<Version> {
         if turn.now.since(self.checked.0) < turn.settings.compaction_check {

@@ -283,7 +283,7 @@ impl Handshake {
     ) -> Result<(), ConnectionError> {
         let stopping = self.stopping.clone();
         let handshake = self.check_member(node).await?;
-        let Some(route) = peers.routes.accept(node) else {
+        let Some((inbound, replies)) = peers.routes.accept(node) else {
             return Err(handshake
                 .refuse(ErrorCode::Overloaded, "too many connections from other nodes")
                 .await);
@@ -292,7 +292,7 @@ impl Handshake {
         let (mut reader, writer) = handshake.accept().await?;
         reader.set_limit(limit, None);
         stopping
-            .run_until_cancelled(links::serve(peers, node, route, reader, writer))
+            .run_until_cancelled(links::serve(peers, node, inbound, replies, reader, writer))
             .await
             .map_or(Ok(()), Err)
     }

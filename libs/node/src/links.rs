@@ -257,7 +257,8 @@ async fn write<P: Payload>(mut writer: Writer, mut messages: Receiver<OutgoingFr
 pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     peers: &Peers<E, P>,
     from: NodeId,
-    (inbound, replies): (Inbound<P>, Receiver<OutgoingFrame<P>>),
+    inbound: Inbound<P>,
+    replies: Receiver<OutgoingFrame<P>>,
     mut reader: Reader,
     writer: Writer,
 ) -> ConnectionError {

@@ -38,7 +38,7 @@ impl Leader {
         };
         self.compactor.sample(now, self.applied, retention, self.compacted);
         self.compacted =
-            self.compactor.next_mark(&self.state, self.applied, (retention, self.compacted), &turn)?;
+            self.compactor.next_mark(&self.state, self.applied, retention, self.compacted, &turn)?;
         self.applied = self.applied.next();
         Some(self.compacted.get())
     }

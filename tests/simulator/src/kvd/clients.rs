@@ -311,7 +311,7 @@ impl World {
                 return self.write_failed(write.request, &reply);
             }
             (Request::Application(operation), reply) => {
-                let known = self.operation_answered(sent.node, (token, sent.at), operation, reply);
+                let known = self.operation_answered(sent.node, token, sent.at, operation, reply);
                 let Some(known) = known else { return false };
                 known
             }

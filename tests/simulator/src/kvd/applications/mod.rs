@@ -166,7 +166,8 @@ impl World {
     pub(crate) fn operation_answered(
         &mut self,
         id: NodeId,
-        (token, sent): (Token, Moment),
+        token: Token,
+        sent: Moment,
         operation: &Operation,
         reply: Reply,
     ) -> Option<Version> {

@@ -33,7 +33,8 @@ impl Disks {
     /// Checks a step. Returns whether the node may have learned that no quorum has space.
     pub(super) fn observe(
         &mut self,
-        (id, node): (NodeId, &Node),
+        id: NodeId,
+        node: &Node,
         now: Timestamp,
         inputs: &[Input],
         settings: &Settings,

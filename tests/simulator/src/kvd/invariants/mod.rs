@@ -149,12 +149,13 @@ impl Invariants {
     /// A node of a run with applications has handled these inputs, at this time of its clock.
     pub(crate) fn observe_disks(
         &mut self,
-        node: (NodeId, &Node),
+        id: NodeId,
+        node: &Node,
         now: Timestamp,
         inputs: &[Input],
         settings: &Settings,
     ) {
-        if self.disks.entry(node.0).or_default().observe(node, now, inputs, settings) {
+        if self.disks.entry(id).or_default().observe(id, node, now, inputs, settings) {
             self.retention.ran_out_of_space(settings.negligible_history_bytes);
         }
     }
