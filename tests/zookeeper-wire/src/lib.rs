@@ -76,7 +76,27 @@ pub struct Event {
     pub path: String,
 }
 
+impl Welcome {
+    /// Decodes a frame without its length.
+    pub fn decode(frame: &[u8]) -> Result<Self> {
+        let mut decoder = Decoder::new(frame);
+        ensure!(decoder.int()? == 0, "another protocol version");
+        let (timeout_ms, session) = (decoder.int()?, decoder.long()?);
+        let password = decoder.buffer()?.context("a null password")?.to_vec();
+        let read_only = if decoder.is_empty() { None } else { Some(decoder.boolean()?) };
+        ensure!(decoder.is_empty(), "something follows the welcome: {frame:?}");
+        Ok(Self { timeout_ms, session, password, read_only })
+    }
+}
+
 impl Packet {
+    /// Decodes a frame without its length.
+    pub fn decode(frame: &[u8]) -> Result<Self> {
+        let mut decoder = Decoder::new(frame);
+        let (xid, zxid, error) = (decoder.int()?, decoder.long()?, decoder.int()?);
+        Ok(Self { xid, zxid, error, body: frame[16..].to_vec() })
+    }
+
     /// The watch event that this is.
     pub fn event(&self) -> Result<Event> {
         ensure!(self.xid == -1 && self.error == 0, "not an event: {self:?}");
@@ -157,23 +177,13 @@ impl Connection {
 
     /// The next packet, or nothing if the server has closed.
     pub fn packet(&mut self) -> Result<Option<Packet>> {
-        let Some(frame) = self.receive()? else { return Ok(None) };
-        let mut decoder = Decoder::new(&frame);
-        let (xid, zxid, error) = (decoder.int()?, decoder.long()?, decoder.int()?);
-        Ok(Some(Packet { xid, zxid, error, body: frame[16..].to_vec() }))
+        self.receive()?.map(|frame| Packet::decode(&frame)).transpose()
     }
 
     /// The handshake; nothing if the server closes instead of answering.
     pub fn hello(&mut self, hello: &Hello) -> Result<Option<Welcome>> {
         self.send(&encode_hello(hello))?;
-        let Some(frame) = self.receive()? else { return Ok(None) };
-        let mut decoder = Decoder::new(&frame);
-        ensure!(decoder.int()? == 0, "another protocol version");
-        let (timeout_ms, session) = (decoder.int()?, decoder.long()?);
-        let password = decoder.buffer()?.context("a null password")?.to_vec();
-        let read_only = if decoder.is_empty() { None } else { Some(decoder.boolean()?) };
-        ensure!(decoder.is_empty(), "something follows the welcome: {frame:?}");
-        Ok(Some(Welcome { timeout_ms, session, password, read_only }))
+        self.receive()?.map(|frame| Welcome::decode(&frame)).transpose()
     }
 
     /// The underlying socket.

@@ -1,12 +1,14 @@
-//! A minimal client that speaks the wire protocol directly.
+//! An asynchronous session over any stream, such as TLS, with the codec of `quorumkv_zookeeper_wire`.
+//!
+//! That crate's own session blocks, and would stall a server that runs on the test's runtime.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use quorumkv_keeper::jute::{Decoder, Encoder};
-use quorumkv_keeper::wire::op;
+use quorumkv_zookeeper_wire::{
+    Hello, Packet, Welcome, body, encode_hello, encoded, framed, op, open_acl, request,
+};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -21,17 +23,11 @@ pub(crate) struct Client<S> {
     pub(crate) password: Vec<u8>,
     pub(crate) timeout_ms: i32,
     xid: i32,
-    /// Watch events that came between replies.
-    pub(crate) events: VecDeque<(i32, String)>,
 }
 
 /// A packet: its length, and what `write` writes.
 pub(crate) fn packet(write: impl FnOnce(&mut Encoder<'_>)) -> Vec<u8> {
-    let mut body = BytesMut::new();
-    write(&mut Encoder::new(&mut body));
-    let mut packet = u32::try_from(body.len()).expect("short").to_be_bytes().to_vec();
-    packet.extend_from_slice(&body);
-    packet
+    framed(&encoded(write))
 }
 
 pub(crate) fn connect_request(session: i64, password: &[u8]) -> Vec<u8> {
@@ -40,22 +36,15 @@ pub(crate) fn connect_request(session: i64, password: &[u8]) -> Vec<u8> {
 
 /// A connect request with this session timeout.
 pub(crate) fn connect_request_for(timeout_ms: i32, session: i64, password: &[u8]) -> Vec<u8> {
-    packet(|encoder| {
-        encoder.int(0).long(0).int(timeout_ms).long(session).buffer(Some(password)).boolean(false);
-    })
+    framed(&encode_hello(&Hello { timeout_ms, session, password: password.to_vec(), ..Hello::default() }))
 }
 
 pub(crate) fn create_request(xid: i32, path: &str, data: &[u8], flags: i32) -> Vec<u8> {
-    packet(|encoder| {
-        encoder.int(xid).int(op::CREATE).string(path).buffer(Some(data));
-        encoder.length(1).int(31).string("world").string("anyone").int(flags);
-    })
+    framed(&request(xid, op::CREATE, &body::create(path, Some(data), &open_acl(), flags)))
 }
 
 pub(crate) fn get_request(xid: i32, path: &str) -> Vec<u8> {
-    packet(|encoder| {
-        encoder.int(xid).int(op::GET_DATA).string(path).boolean(false);
-    })
+    framed(&request(xid, op::GET_DATA, &body::watched(path, false)))
 }
 
 /// Reads until the server closes; a network error counts as a close.
@@ -85,17 +74,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     pub(crate) async fn handshake(mut stream: S, request: &[u8]) -> Self {
         stream.write_all(request).await.expect("written");
         let reply = receive(&mut stream).await.expect("a connect response");
-        let mut decoder = Decoder::new(&reply);
-        assert_eq!(decoder.int(), Ok(0));
-        let timeout_ms = decoder.int().expect("a timeout");
-        let session = decoder.long().expect("a session");
-        let password = decoder.buffer().expect("a password").unwrap_or_default().to_vec();
+        let Welcome { timeout_ms, session, password, .. } = Welcome::decode(&reply).expect("well-formed");
         Self { password, timeout_ms, ..Self::of(stream, session) }
     }
 
     /// A session whose connection exists.
     pub(crate) const fn of(stream: S, session: i64) -> Self {
-        Self { stream, session, password: Vec::new(), timeout_ms: 0, xid: 0, events: VecDeque::new() }
+        Self { stream, session, password: Vec::new(), timeout_ms: 0, xid: 0 }
     }
 
     /// Sends a request, and waits for the body of its reply, or its error.
@@ -104,30 +89,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         op: i32,
         write: impl FnOnce(&mut Encoder<'_>),
     ) -> Result<Vec<u8>, i32> {
-        self.xid += 1;
-        let xid = self.xid;
-        let request = packet(|encoder| {
-            encoder.int(xid).int(op);
-            write(encoder);
-        });
-        self.stream.write_all(&request).await.expect("written");
-        self.reply(xid).await.expect("a reply")
+        self.exchange(op, &encoded(write)).await
     }
 
-    /// The next reply, which must be to this request; `None` if the server closes instead.
+    async fn exchange(&mut self, op: i32, body: &[u8]) -> Result<Vec<u8>, i32> {
+        self.xid += 1;
+        self.stream.write_all(&framed(&request(self.xid, op, body))).await.expect("written");
+        self.reply(self.xid).await.expect("a reply")
+    }
+
+    /// The next reply, which must be to this request; `None` if the server closes instead. Skips watch events.
     pub(crate) async fn reply(&mut self, xid: i32) -> Option<Result<Vec<u8>, i32>> {
         loop {
-            let packet = receive(&mut self.stream).await?;
-            let mut decoder = Decoder::new(&packet);
-            let found = decoder.int().expect("an xid");
-            let (_, error) = (decoder.long().expect("a zxid"), decoder.int().expect("an error"));
-            if found == -1 {
-                let (kind, _) = (decoder.int().expect("a kind"), decoder.int().expect("a state"));
-                self.events.push_back((kind, decoder.string().expect("a path")));
+            let packet = Packet::decode(&receive(&mut self.stream).await?).expect("a header");
+            if packet.xid == -1 {
+                packet.event().expect("an event");
                 continue;
             }
-            assert_eq!(found, xid, "replies come in the order of requests");
-            return Some(if error == 0 { Ok(packet[16..].to_vec()) } else { Err(error) });
+            assert_eq!(packet.xid, xid, "replies come in the order of requests");
+            return Some(if packet.error == 0 { Ok(packet.body) } else { Err(packet.error) });
         }
     }
 
@@ -136,37 +116,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     pub(crate) async fn create_with(&mut self, path: &str, data: &[u8], flags: i32) -> Result<String, i32> {
-        let reply = self
-            .call(op::CREATE, |encoder| {
-                encoder.string(path).buffer(Some(data));
-                encoder.length(1).int(31).string("world").string("anyone").int(flags);
-            })
-            .await?;
+        let reply = self.exchange(op::CREATE, &body::create(path, Some(data), &open_acl(), flags)).await?;
         Ok(Decoder::new(&reply).string().expect("a path"))
     }
 
     pub(crate) async fn get(&mut self, path: &str) -> Result<Vec<u8>, i32> {
-        let reply = self
-            .call(op::GET_DATA, |encoder| {
-                encoder.string(path).boolean(false);
-            })
-            .await?;
+        let reply = self.exchange(op::GET_DATA, &body::watched(path, false)).await?;
         Ok(Decoder::new(&reply).buffer().expect("data").unwrap_or_default().to_vec())
     }
 
     pub(crate) async fn set(&mut self, path: &str, data: &[u8]) -> Result<(), i32> {
-        let write = |encoder: &mut Encoder<'_>| {
-            encoder.string(path).buffer(Some(data)).int(-1);
-        };
-        self.call(op::SET_DATA, write).await.map(drop)
+        self.exchange(op::SET_DATA, &body::set(path, Some(data), -1)).await.map(drop)
     }
-}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// From now on this client sees everything that was committed before.
     pub(crate) async fn sync(&mut self, path: &str) {
-        let synced = self.call(op::SYNC, |encoder| _ = encoder.string(path)).await;
-        synced.expect("synced");
+        self.exchange(op::SYNC, &body::path(path)).await.expect("synced");
     }
 }
 
