@@ -55,7 +55,7 @@ impl Collector for SecurityMetrics {
                 figures.anonymous_connections,
             ),
         ] {
-            ConstGauge::new(value).add(&mut encoder, (name, help, None))?;
+            ConstGauge::new(value).add(&mut encoder, name, help, None)?;
         }
         for (name, help, value) in [
             ("security_failed_handshakes", "TLS handshakes that failed", figures.failed_handshakes),
@@ -68,13 +68,17 @@ impl Collector for SecurityMetrics {
                 figures.dropped_audit_records,
             ),
         ] {
-            ConstCounter::new(value).add(&mut encoder, (name, help, None))?;
+            ConstCounter::new(value).add(&mut encoder, name, help, None)?;
         }
         let Some(expiry) = figures.certificate_expiry else { return Ok(()) };
         let seconds = expiry.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
         let help = "When this server's certificate or its authority expires, since 1970";
-        ConstGauge::new(seconds)
-            .add(&mut encoder, ("security_certificate_expiry_time", help, Some(Unit::Seconds)))
+        ConstGauge::new(seconds).add(
+            &mut encoder,
+            "security_certificate_expiry_time",
+            help,
+            Some(&Unit::Seconds),
+        )
     }
 }
 
@@ -84,7 +88,7 @@ struct DroppedLogLines;
 impl Collector for DroppedLogLines {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Log lines that were dropped because stderr did not accept them";
-        ConstCounter::new(dropped_lines()).add(&mut encoder, ("dropped_log_lines", help, None))
+        ConstCounter::new(dropped_lines()).add(&mut encoder, "dropped_log_lines", help, None)
     }
 }
 
@@ -95,14 +99,14 @@ struct Process {
 
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut add = |name, help, unit, metric: &dyn Encodable| metric.add(&mut encoder, (name, help, unit));
+        let mut add = |name, help, unit, metric: &dyn Encodable| metric.add(&mut encoder, name, help, unit);
         let cpu = clock_gettime(ClockId::ProcessCPUTime);
         let cpu_s = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
-        add("process_cpu", "Processor time used", Some(Unit::Seconds), &ConstCounter::new(cpu_s))?;
+        add("process_cpu", "Processor time used", Some(&Unit::Seconds), &ConstCounter::new(cpu_s))?;
         let started = self.started.duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64());
-        add("process_start_time", "Start, since 1970", Some(Unit::Seconds), &ConstGauge::new(started))?;
+        add("process_start_time", "Start, since 1970", Some(&Unit::Seconds), &ConstGauge::new(started))?;
         if let Some(bytes) = resident_bytes() {
-            add("process_resident_memory", "Memory in use", Some(Unit::Bytes), &ConstGauge::new(bytes))?;
+            add("process_resident_memory", "Memory in use", Some(&Unit::Bytes), &ConstGauge::new(bytes))?;
         }
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
             // One of them is open for this count.
@@ -116,13 +120,24 @@ impl Collector for Process {
 
 /// A metric with its own description.
 trait Encodable {
-    fn add(&self, encoder: &mut DescriptorEncoder<'_>, what: (&str, &str, Option<Unit>)) -> fmt::Result;
+    fn add(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        name: &str,
+        help: &str,
+        unit: Option<&Unit>,
+    ) -> fmt::Result;
 }
 
 impl<M: EncodeMetric> Encodable for M {
-    fn add(&self, encoder: &mut DescriptorEncoder<'_>, what: (&str, &str, Option<Unit>)) -> fmt::Result {
-        let (name, help, unit) = what;
-        self.encode(encoder.encode_descriptor(name, help, unit.as_ref(), self.metric_type())?)
+    fn add(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        name: &str,
+        help: &str,
+        unit: Option<&Unit>,
+    ) -> fmt::Result {
+        self.encode(encoder.encode_descriptor(name, help, unit, self.metric_type())?)
     }
 }
 
