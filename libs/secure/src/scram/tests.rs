@@ -13,13 +13,13 @@ fn log_in(
     hash: Hash,
     password: &str,
     of_client: Option<Binding>,
-    of_server: Option<Binding>,
+    of_server: Option<&Binding>,
     tamper: impl Fn(String) -> String,
 ) -> Result<(), ScramError> {
     let (client, first) = Client::begin(hash, "a,b=c", &Secret::new(password), of_client);
     let first = ClientFirst::parse(first.as_bytes())?;
     assert_eq!(first.user(), "a,b=c");
-    let (server, challenge) = Server::begin(first, Verifier::new(hash, b"right", 16), of_server.as_ref())?;
+    let (server, challenge) = Server::begin(first, Verifier::new(hash, b"right", 16), of_server)?;
     let (expected, proof) = client.respond(challenge.as_bytes())?;
     expected.check(server.finish(tamper(proof).as_bytes())?.as_bytes())
 }
@@ -55,7 +55,9 @@ fn only_the_right_password_and_the_whole_proof_pass() {
 
 #[test]
 fn a_login_cannot_be_relayed_to_another_connection_or_downgraded() {
-    let bound = |of_client, of_server| log_in(Hash::Sha256, "right", of_client, of_server, |proof| proof);
+    let bound = |of_client, of_server: Option<Binding>| {
+        log_in(Hash::Sha256, "right", of_client, of_server.as_ref(), |proof| proof)
+    };
     assert_eq!(bound(binding(1), binding(1)), Ok(()));
     assert_eq!(bound(binding(1), binding(2)), Err(ScramError::Binding));
     assert_eq!(bound(binding(1), None), Err(ScramError::Binding));
