@@ -153,7 +153,7 @@ impl Requires for ExtensionRequest {
             Self::HistoryStatus | Self::OpenWatchStream => require(Requirement::Client),
             Self::ReadAccess { .. } => require(Requirement::Admin),
             Self::Whoami | Self::Security => require(Requirement::Login),
-            Self::As { .. } => require(Requirement::Forwarder),
+            Self::As { .. } | Self::Block(_) => require(Requirement::Forwarder),
         }
     }
 }

@@ -13,11 +13,12 @@ use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::block::{Block, BlockResult};
 use crate::budget::bounded;
 use crate::client::{Consistency, MAX_SCAN_ITEMS, Request, Response, WriteRequest};
 use crate::command::{CommandRequest, CommandResult};
 use crate::export::{ExportPage, ExportRequest};
-use crate::hello::{LISTS_KEYS, TRANSACTIONS};
+use crate::hello::{BLOCKS, LISTS_KEYS, TRANSACTIONS};
 use crate::history::{HistoryPage, HistoryRequest, HistoryStatus};
 use crate::ids::Version;
 use crate::lease::{LeaseAnswer, LeaseKeysRequest, LeaseQuery};
@@ -94,7 +95,7 @@ pub enum ExtensionRequest {
         consistency: Consistency,
     },
     /// Execute a command; answered with [`ExtensionResponse::Executed`]. Served by the leader; other nodes
-    /// forward it. This and all later variants exist since version [`TRANSACTIONS`].
+    /// forward it. This and the variants up to `As` exist since version [`TRANSACTIONS`].
     Command(CommandRequest),
     /// Execute a transaction that only reads; answered with [`ExtensionResponse::Queried`]. Nothing is logged.
     Query {
@@ -137,6 +138,9 @@ pub enum ExtensionRequest {
         /// The request.
         request: UserRequest,
     },
+    /// Transactions that a node forwards together; answered with [`ExtensionResponse::Block`]. Clients may not send
+    /// it. Since version [`BLOCKS`].
+    Block(Block),
 }
 
 /// A request whose rights the leader checks. Variants are stable: their order is the wire format.
@@ -187,6 +191,8 @@ pub enum ExtensionResponse {
     Whoami(Whoami),
     /// The node's security status.
     Security(SecurityStatus),
+    /// All requests of a block are committed or have failed.
+    Block(BlockResult),
 }
 
 /// One page of a scan without values.
@@ -292,9 +298,10 @@ impl AnyRequest {
             ExtensionRequest::Query { at, .. } | ExtensionRequest::Range(RangeRequest { at, .. }) => {
                 at.needs()
             }
-            ExtensionRequest::Command(_) | ExtensionRequest::Lease(_) | ExtensionRequest::As { .. } => {
-                Needs::Leader
-            }
+            ExtensionRequest::Command(_)
+            | ExtensionRequest::Lease(_)
+            | ExtensionRequest::As { .. }
+            | ExtensionRequest::Block(_) => Needs::Leader,
             ExtensionRequest::LeaseKeys(_)
             | ExtensionRequest::History(_)
             | ExtensionRequest::HistoryStatus
@@ -310,6 +317,7 @@ impl AnyRequest {
         match self {
             Self::Base(request) => request.since(),
             Self::Extension(ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. }) => LISTS_KEYS,
+            Self::Extension(ExtensionRequest::Block(_)) => BLOCKS,
             Self::Extension(_) => TRANSACTIONS,
         }
     }
@@ -329,6 +337,7 @@ impl AnyRequest {
             | ExtensionRequest::As { request: UserRequest::Command(request), .. } => {
                 request.command.operation()
             }
+            ExtensionRequest::Block(_) => "transaction",
             ExtensionRequest::Query { .. } => "query",
             ExtensionRequest::Range(_) => "range",
             ExtensionRequest::Lease(query)
@@ -366,6 +375,10 @@ impl AnyRequest {
             ExtensionRequest::Command(request)
             | ExtensionRequest::As { request: UserRequest::Command(request), .. } => {
                 request.command.lengths()
+            }
+            ExtensionRequest::Block(block) => {
+                let lengths = block.requests.iter().map(|request| request.command.lengths());
+                lengths.fold((0, 0), |longest, (key, value)| (longest.0.max(key), longest.1.max(value)))
             }
             ExtensionRequest::Query { transaction, .. } => transaction.lengths(),
             ExtensionRequest::Range(request) => (request.span.key_length(), 0),

@@ -42,6 +42,9 @@ pub const TRANSACTIONS: u16 = 4;
 /// The first version with entries within the [widened](crate::Limit::widened) limits.
 pub const LARGE_ENTRIES: u16 = 5;
 
+/// The first version in which nodes forward [blocks](crate::block).
+pub const BLOCKS: u16 = 5;
+
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VersionRange {

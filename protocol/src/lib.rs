@@ -8,6 +8,7 @@
 //! This crate is pure: it owns no socket, clock, random source or task.
 
 pub mod access;
+pub mod block;
 mod budget;
 pub mod client;
 pub mod command;

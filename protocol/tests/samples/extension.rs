@@ -33,6 +33,7 @@ pub(crate) fn requests() -> Vec<ExtensionRequest> {
     ];
     requests.extend(version4::requests());
     requests.extend(super::access::requests());
+    requests.push(ExtensionRequest::Block(super::block::block()));
     requests
 }
 
@@ -46,5 +47,6 @@ pub(crate) fn responses() -> Vec<ExtensionResponse> {
     ];
     responses.extend(version4::responses());
     responses.extend(super::access::responses());
+    responses.push(ExtensionResponse::Block(super::block::result()));
     responses
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 pub(crate) mod access;
+pub(crate) mod block;
 pub(crate) mod extension;
 pub(crate) mod login;
 pub(crate) mod mutation;

@@ -1,6 +1,7 @@
 //! The bytes of all messages: golden bytes, round trips, and malformed input; and the rules of spans,
 //! transactions and rights.
 
+mod blocks;
 mod golden;
 mod hostile;
 mod large;

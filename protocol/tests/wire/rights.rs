@@ -209,7 +209,10 @@ fn each_kind_of_caller_may_make_exactly_its_requests() {
     let base = samples::requests().into_iter().map(AnyRequest::from);
     let extensions = samples::extension::requests().into_iter().map(AnyRequest::from);
     for request in base.chain(extensions).chain(samples::version4::commands().into_iter().map(command)) {
-        let is_forwarded = matches!(request, AnyRequest::Extension(ExtensionRequest::As { .. }));
+        let is_forwarded = matches!(
+            request,
+            AnyRequest::Extension(ExtensionRequest::As { .. } | ExtensionRequest::Block(_))
+        );
         // A node, a user without rights, one with all keys, an operator, an anonymous caller, an administrator.
         let expected = match request.operation() {
             _ if is_forwarded => "------",
