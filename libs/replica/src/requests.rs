@@ -6,9 +6,9 @@
 //! instead of executed again.
 
 mod order;
+mod sequences;
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as MapEntry;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::mutation::{Completion, Entry, Outcome};
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use order::Order;
+use sequences::SequenceMap;
 
 /// The maximum number of results over all clients: about 12 MiB of memory. Not configurable, because all
 /// replicas must agree on it.
@@ -40,8 +41,7 @@ pub struct Requests {
 struct Client {
     /// Requests below this sequence number are finished.
     floor: u64,
-    /// By sequence number.
-    results: BTreeMap<u64, StoredResult>,
+    results: SequenceMap<StoredResult>,
 }
 
 /// A result that is remembered.
@@ -149,7 +149,7 @@ impl Requests {
     #[must_use]
     pub fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         let client = self.clients.get(&request.client);
-        if let Some(stored) = client.and_then(|client| client.results.get(&request.sequence)) {
+        if let Some(stored) = client.and_then(|client| client.results.get(request.sequence)) {
             return RequestStatus::Done(stored.done);
         }
         // A client that was forgotten altogether lost its last result at the horizon, after all its others:
@@ -175,22 +175,17 @@ impl Requests {
         let mut changes = Changes::default();
 
         let client = self.clients.entry(id).or_default();
-        let MapEntry::Vacant(slot) = client.results.entry(sequence) else { return changes };
-        // Not true of a client that was unknown.
-        if client.floor > sequence {
+        // Neither is true of a client that was unknown.
+        if client.floor > sequence || client.results.get(sequence).is_some() {
             return changes;
         }
         client.floor = client.floor.max(floor.min(sequence));
         let (floor, version) = (client.floor, entry.id.version);
-        slot.insert(StoredResult { floor, done: Done { version, outcome } });
-        while let Some(first) = client.results.first_entry()
-            && *first.key() < floor
-        {
-            let request = RequestId { client: id, sequence: *first.key() };
-            let version = first.remove().done.version;
-            self.order.remove(version);
-            changes.removed.push((request, version));
-        }
+        client.results.insert(sequence, StoredResult { floor, done: Done { version, outcome } });
+        client.results.remove_below(floor, |sequence, stored| {
+            self.order.remove(stored.done.version);
+            changes.removed.push((RequestId { client: id, sequence }, stored.done.version));
+        });
         self.order.push(version, request);
         changes.inserted = Some(Row { request, floor, version, outcome });
         self.evict(&mut changes);
@@ -202,7 +197,7 @@ impl Requests {
         while self.order.len() > self.capacity {
             let Some((version, request)) = self.order.pop() else { return };
             if let Some(client) = self.clients.get_mut(&request.client) {
-                client.results.remove(&request.sequence);
+                client.results.remove(request.sequence);
                 if client.results.is_empty() {
                     self.clients.remove(&request.client);
                 }
@@ -216,13 +211,16 @@ impl Requests {
     /// All results, ordered by request: together with the [horizon](Self::horizon) they are the whole table.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         self.clients.iter().flat_map(|(&client, known)| {
-            known.results.iter().map(move |(&sequence, stored)| stored.row(RequestId { client, sequence }))
+            known.results.iter().map(move |(sequence, stored)| stored.row(RequestId { client, sequence }))
         })
     }
 
     /// The results of entries after `version`, in their order.
     pub fn rows_after(&self, version: Version) -> impl Iterator<Item = Row> {
-        let row = |request: RequestId| self.clients[&request.client].results[&request.sequence].row(request);
+        let row = |request: RequestId| {
+            let stored = self.clients[&request.client].results.get(request.sequence);
+            stored.expect("the order has only remembered results").row(request)
+        };
         self.order.after(version).map(move |(_, request)| row(request))
     }
 
@@ -236,8 +234,8 @@ impl Requests {
         mutant!(ResultsLostInSnapshot => return Ok(()));
         let Row { request, floor, version, outcome } = row;
         let client = self.clients.get(&request.client);
-        let handle_retry = client.is_some_and(|client| client.results.contains_key(&request.sequence));
-        if handle_retry || self.order.len() == self.capacity || !self.order.restore(version, request) {
+        let is_known = client.is_some_and(|client| client.results.get(request.sequence).is_some());
+        if is_known || self.order.len() == self.capacity || !self.order.restore(version, request) {
             return Err(row);
         }
         let client = self.clients.entry(request.client).or_default();
