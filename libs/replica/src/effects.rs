@@ -428,6 +428,12 @@ impl Record {
         Self { meta, ..self }
     }
 
+    /// The same record with a copy of its value, or with none. It keeps the checksum.
+    #[must_use]
+    pub const fn with_value(&self, value: Bytes) -> Self {
+        Self { id: self.id, value, meta: self.meta, checksum: self.checksum }
+    }
+
     /// The record with its key.
     #[must_use]
     pub fn into_item(self, key: Bytes) -> KeyValue {

@@ -15,6 +15,7 @@ use quorumkv_protocol::range::Order;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
 use quorumkv_replica::footprint;
 use quorumkv_replica::requests::{Changes, Requests, Row};
+use smallvec::{SmallVec, smallvec};
 
 use crate::Record;
 use crate::format::{self, ChangeId, ChangeRow};
@@ -23,6 +24,16 @@ use crate::store::is_key;
 
 /// The approximate memory of a key, a change or a lease, besides its own bytes.
 const OVERHEAD_BYTES: usize = 128;
+
+/// A buffered value below this size may be a slice of the block in which its entry came. It is [detached] when it
+/// leaves the buffer. A longer one is copied into the buffer, which shares it with the row cache and with readers.
+const SMALL_BUFFERED_BYTES: usize = 1 << 10;
+
+/// A short key is inline, which saves each lookup a miss of the processor's cache.
+pub(crate) type Key = SmallVec<[u8; 32]>;
+
+/// Most keys have few changes in one batch, and these then need no allocation.
+type Indexes = SmallVec<[u32; 4]>;
 
 /// The combined effect of consecutive entries. Each key reaches `data` once.
 #[derive(Clone, Debug)]
@@ -41,7 +52,10 @@ pub(crate) struct Batch {
     pub(crate) taken: usize,
     /// The number of deletes.
     pub(crate) deleted: usize,
-    data: HashMap<Bytes, KeyChanges, RandomState>,
+    /// The last change of each key, and the replaced ones that the history or a reader needs.
+    changes: Vec<Change>,
+    /// The indexes of each key's changes, oldest first.
+    data: HashMap<Key, Indexes, RandomState>,
     /// The keys of `data`. They are sorted only for ranges.
     order: OnceLock<BTreeSet<Bytes>>,
     /// The changes that belong to the history, in the order of the log.
@@ -83,24 +97,28 @@ impl Change {
 }
 
 /// The changes of one key in a batch.
-#[derive(Clone, Debug)]
-pub(crate) struct KeyChanges {
-    /// The replaced changes that the history or a reader needs, oldest first.
-    older: Vec<Change>,
-    pub(crate) latest: Change,
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyChanges<'a> {
+    all: &'a [Change],
+    indexes: &'a [u32],
 }
 
-impl KeyChanges {
+impl<'a> KeyChanges<'a> {
     /// The changes, oldest first. One that belongs to the history directly follows the one that it replaced.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Change> {
-        self.older.iter().chain([&self.latest])
+    pub(crate) fn iter(self) -> impl DoubleEndedIterator<Item = &'a Change> {
+        self.indexes.iter().map(|&index| &self.all[index as usize])
     }
 
-    fn at(&self, version: Version) -> Option<&Change> {
-        if self.latest.version <= version {
-            return Some(&self.latest);
+    pub(crate) fn latest(self) -> &'a Change {
+        self.iter().next_back().expect("a changed key has a change")
+    }
+
+    fn at(self, version: Version) -> Option<&'a Change> {
+        if self.latest().version <= version {
+            return Some(self.latest());
         }
-        self.older[..self.older.partition_point(|change| change.version <= version)].last()
+        let count = self.indexes.partition_point(|&index| self.all[index as usize].version <= version);
+        Self { indexes: &self.indexes[..count], ..self }.iter().next_back()
     }
 }
 
@@ -116,6 +134,7 @@ impl Batch {
             bytes: 0,
             taken: 0,
             deleted: 0,
+            changes: Vec::new(),
             data: HashMap::default(),
             order: OnceLock::new(),
             history: Vec::new(),
@@ -137,6 +156,7 @@ impl Batch {
         next.changed_before = self.last_change(self.applied.version);
         // Keys that were written recently are likely to be written again.
         next.data.reserve(self.data.len());
+        next.changes.reserve(self.changes.len());
         if is_ordered {
             next.order = BTreeSet::new().into();
         }
@@ -166,11 +186,18 @@ impl Batch {
         for (position, effect) in (0..).zip(entry.key_effects()) {
             let key = effect.key();
             assert!(is_key(key), "a key of {} bytes was let into the log", key.len());
+            let position = (self.settings.history.is_some() && format::is_tracked(key)).then_some(position);
             let record = match effect {
-                Effect::Put { value, meta, .. } => Some(Record::new(id, owned(value)).with_meta(*meta)),
+                Effect::Put { value, meta, .. } => {
+                    // The history keeps every value until the batch is moved, so sharing retains little else.
+                    let is_shared = position.is_some() && value.len() < SMALL_BUFFERED_BYTES;
+                    Some(
+                        Record::new(id, if is_shared { value.clone() } else { owned(value) })
+                            .with_meta(*meta),
+                    )
+                }
                 Effect::Delete { .. } => None,
             };
-            let position = (self.settings.history.is_some() && format::is_tracked(key)).then_some(position);
             self.set(key, Change { version: id.version, position, record }, pinned);
         }
         if let Some(configuration) = entry.configuration() {
@@ -188,7 +215,7 @@ impl Batch {
 
     /// Merges two consecutive batches, for readers from the end of `next` on.
     pub(crate) fn followed_by(mut self, next: &Self) -> Self {
-        let changes = next.data.iter().flat_map(|(key, changes)| changes.iter().map(move |one| (key, one)));
+        let changes = next.changes().flat_map(|(key, changes)| changes.iter().map(move |one| (key, one)));
         let mut changes = Vec::from_iter(changes);
         changes.sort_unstable_by_key(|(_, change)| (change.version, change.position));
         for (key, change) in changes {
@@ -220,22 +247,25 @@ impl Batch {
             self.attached.insert((lease, owned(key)));
         }
         let (version, position, mut replaced_length) = (change.version, change.position, 0);
-        if let Some(changes) = self.data.get_mut(key) {
-            let replaced = std::mem::replace(&mut changes.latest, change);
-            replaced_length = length(&replaced);
+        let next = u32::try_from(self.changes.len()).expect("a batch fits in memory");
+        if let Some(indexes) = self.data.get_mut(key) {
+            let replaced = &mut self.changes[indexes[indexes.len() - 1] as usize];
+            replaced_length = length(replaced);
             if replaced.version < version && (position.is_some() || replaced.version <= pinned) {
                 self.bytes += OVERHEAD_BYTES;
-                changes.older.push(replaced);
+                indexes.push(next);
+                self.changes.push(change);
             } else {
                 self.bytes -= replaced_length;
+                *replaced = change;
             }
         } else {
             self.bytes += OVERHEAD_BYTES + key.len();
-            let key = owned(key);
             if let Some(order) = self.order.get_mut() {
-                order.insert(key.clone());
+                order.insert(owned(key));
             }
-            self.data.insert(key, KeyChanges { older: Vec::new(), latest: change });
+            self.data.insert(Key::from_slice(key), smallvec![next]);
+            self.changes.push(change);
         }
         if let Some(position) = position {
             // In the database, the key is in `changes` and in `past` too.
@@ -270,8 +300,8 @@ impl Batch {
     }
 
     /// The changed keys.
-    pub(crate) fn changes(&self) -> impl ExactSizeIterator<Item = (&Bytes, &KeyChanges)> {
-        self.data.iter()
+    pub(crate) fn changes(&self) -> impl ExactSizeIterator<Item = (&[u8], KeyChanges<'_>)> {
+        self.data.iter().map(|(key, indexes)| (&**key, KeyChanges { all: &self.changes, indexes }))
     }
 
     /// The number of changes that belong to the history.
@@ -293,7 +323,7 @@ impl Batch {
 
     /// The last change of a key up to a version.
     pub(crate) fn change_at(&self, key: &[u8], version: Version) -> Option<&Change> {
-        self.data.get(key)?.at(version)
+        KeyChanges { all: &self.changes, indexes: self.data.get(key)? }.at(version)
     }
 
     /// The last change of a lease up to a version.
@@ -343,17 +373,22 @@ impl Batch {
 
     /// The changed keys, unless they are sorted already.
     pub(crate) fn unsorted_keys(&self) -> Option<Vec<Bytes>> {
-        self.order.get().is_none().then(|| self.data.keys().cloned().collect())
+        self.order.get().is_none().then(|| self.data.keys().map(|key| owned(key)).collect())
     }
 
     /// Keeps the keys sorted from now on. `keys` are those that were changed up to a version.
     pub(crate) fn set_order(&self, mut keys: BTreeSet<Bytes>, upto: Version) {
         self.order.get_or_init(|| {
-            let later = self.data.iter().filter(|(_, changes)| changes.latest.version > upto);
-            keys.extend(later.map(|(key, _)| key.clone()));
+            let later = self.changes().filter(|(_, changes)| changes.latest().version > upto);
+            keys.extend(later.map(|(key, _)| owned(key)));
             keys
         });
     }
+}
+
+/// A buffered value in a form that retains no other memory.
+pub(crate) fn detached(value: &Bytes) -> Bytes {
+    if value.len() < SMALL_BUFFERED_BYTES { owned(value) } else { value.clone() }
 }
 
 /// Copies bytes to memory of their own. Entries count as freed when they leave the log's memory, and a value

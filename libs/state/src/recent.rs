@@ -16,8 +16,7 @@ use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::requests::{Requests, Row};
 
-use crate::Record;
-use crate::batch::Batch;
+use crate::batch::{Batch, Change};
 
 /// The entries since the last move into the database, and those that are being moved.
 #[derive(Debug)]
@@ -123,10 +122,9 @@ impl Recent {
         }
     }
 
-    /// The record of the key, if the database does not have the latest one.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Record>> {
-        let change = self.batches().rev().find_map(|batch| batch.change_at(key, batch.applied.version));
-        change.map(|change| change.record.clone())
+    /// The last change of the key, if the database does not have it.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Change> {
+        self.batches().rev().find_map(|batch| batch.change_at(key, batch.applied.version))
     }
 
     /// The batches after the entry `stored`, oldest first, for a reader at the applied version.

@@ -9,9 +9,9 @@ use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::range::Projection;
 use quorumkv_tables::Address;
-use smallvec::SmallVec;
 
 use crate::Record;
+use crate::batch::{Change, Key, detached};
 use crate::format::{DataRow, StoredValue};
 
 /// The approximate memory of a row, besides its key and value.
@@ -23,14 +23,8 @@ const SHARD_BYTES: u64 = 16 << 20;
 /// The cache remembers an evicted key for every two rows of this size that fit.
 const USUAL_ROW_BYTES: u64 = 2 << 10;
 
-/// A written value below this size is copied into the cache. The write buffer then frees whole pages of its allocator.
-const MAX_COPIED_BYTES: usize = 1 << 10;
-
 /// A written value from this size on enters the cache only in place of a cached one.
 const MAX_UNREAD_BYTES: usize = 8 << 10;
-
-/// A short key is inline, which saves each lookup a miss of the processor's cache.
-type Key = SmallVec<[u8; 32]>;
 
 /// What a reader needs to know about a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,14 +61,29 @@ impl Row {
         Self { checksum: record.as_ref().map(Record::checksum), record, has_value: true, address: None }
     }
 
+    /// A row of the write buffer. Its value is copied only if it is needed.
+    pub(crate) fn buffered(change: &Change, need: Need) -> Self {
+        let Some(record) = &change.record else { return Self::whole(None) };
+        let omitted = Self::without_value(record, None, record.checksum());
+        match change.position {
+            _ if omitted.satisfies(need) => omitted,
+            Some(_) => Self::whole(Some(record.with_value(detached(&record.value)))),
+            None => Self::whole(Some(record.clone())),
+        }
+    }
+
     /// A row of the database with its value.
     pub(crate) fn stored(record: Record, address: Option<Address>) -> Self {
         Self { address, ..Self::whole(Some(record)) }
     }
 
-    pub(crate) fn without_value(record: &Record, address: Address, checksum: u32) -> Self {
-        let record = Record::new(record.id, Bytes::new()).with_meta(record.meta);
-        Self { record: Some(record), checksum: Some(checksum), has_value: false, address: Some(address) }
+    pub(crate) fn without_value(record: &Record, address: Option<Address>, checksum: u32) -> Self {
+        Self {
+            record: Some(record.with_value(Bytes::new())),
+            checksum: Some(checksum),
+            has_value: false,
+            address,
+        }
     }
 
     fn to_stored(&self) -> Option<DataRow> {
@@ -192,14 +201,13 @@ impl RowCache {
     }
 
     fn written_row(&self, key: &[u8], record: &Record, address: Option<Address>) -> Row {
-        let Record { id, value, meta, .. } = record;
+        let value = &record.value;
         let is_read = || self.cache.peek(key).is_some_and(|(row, _)| row.value_bytes() > 0);
         match address {
-            Some(address) if value.len() >= MAX_UNREAD_BYTES && !is_read() => {
+            Some(_) if value.len() >= MAX_UNREAD_BYTES && !is_read() => {
                 Row::without_value(record, address, record.checksum())
             }
-            _ if value.len() >= MAX_COPIED_BYTES => Row::stored(record.clone(), address),
-            _ => Row::stored(Record::new(*id, Bytes::copy_from_slice(value)).with_meta(*meta), address),
+            _ => Row::stored(record.with_value(detached(value)), address),
         }
     }
 

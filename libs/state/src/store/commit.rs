@@ -64,9 +64,9 @@ impl Store {
                 Some(cached) => cached,
                 None => before.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()?,
             };
-            let address = out.change_key(stored, (key, changes), history_from, &mut history)?;
+            let address = out.change_key(stored, key, changes, history_from, &mut history)?;
             // Until the batch leaves the write buffer, readers find its keys there.
-            match &changes.latest.record {
+            match &changes.latest().record {
                 Some(record) => self.rows.write_through(key, record, address, has_space),
                 None => self.rows.remove(key),
             }

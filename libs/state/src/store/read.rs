@@ -44,7 +44,8 @@ impl Store {
         loop {
             let recent = self.read_recent();
             let (applied, moves) = (recent.applied().version, recent.moves());
-            if let Some(row) = recent.get(key).map(Row::whole).or_else(|| self.rows.get(key, need)) {
+            let buffered = recent.get(key).map(|change| Row::buffered(change, need));
+            if let Some(row) = buffered.or_else(|| self.rows.get(key, need)) {
                 return Ok((row, applied));
             }
             // No batch has the key, so a snapshot that is taken under this lock has its row at the applied version.
@@ -109,7 +110,7 @@ fn read_stored(snapshot: &Snapshot, key: &[u8], need: Need, access: Access) -> R
     let (value, address) = match value {
         StoredValue::Inline(value) => (value, None),
         StoredValue::Logged { address, checksum } => {
-            let omitted = Row::without_value(&record(Bytes::new()), address, checksum);
+            let omitted = Row::without_value(&record(Bytes::new()), Some(address), checksum);
             if omitted.satisfies(need) {
                 return Ok(omitted);
             }

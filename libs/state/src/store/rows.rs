@@ -33,11 +33,12 @@ impl RowWriter {
     pub(super) fn change_key<'a>(
         &mut self,
         mut stored: Option<DataRow>,
-        (key, changes): (&'a [u8], &KeyChanges),
+        key: &'a [u8],
+        changes: KeyChanges,
         history_from: Option<Version>,
         history: &mut History<'a>,
     ) -> tables::Result<Option<Address>> {
-        let latest = changes.latest.record.as_ref();
+        let latest = changes.latest().record.as_ref();
         if let Some(stored) = &stored {
             self.replace_stored(key, stored, latest);
         }

@@ -19,6 +19,7 @@ mod on_tmpfs;
 mod reclaim;
 mod restore;
 mod scan;
+mod sharing;
 mod tombstones;
 mod values;
 mod versions;

@@ -32,7 +32,7 @@ pub use history::HistoryError;
 pub use page::Page;
 
 use crate::Record;
-use crate::batch::Change;
+use crate::batch::{Change, detached};
 use crate::error::ReadError;
 use crate::format::{self, DataRow, META, StoredValue};
 use crate::recent::BatchHandle;
@@ -267,7 +267,7 @@ impl View {
     /// A value that is unlikely to be read again from the cache. Its block is cached only for its neighbours.
     pub(crate) fn value_once(&self, value: StoredValue) -> Result<Bytes, ReadError> {
         match value {
-            StoredValue::Inline(value) => Ok(value),
+            StoredValue::Inline(value) => Ok(detached(&value)),
             StoredValue::Logged { address, .. } => {
                 let fills_cache = address.length < SMALL_VALUE_BYTES;
                 Ok(self.snapshot().value(address, Access { fills_cache, waits: true })?)
