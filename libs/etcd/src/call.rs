@@ -85,8 +85,8 @@ impl Call {
         *self.held.lock() = Some(charge);
     }
 
-    pub(crate) fn take_held(&mut self) -> Option<Charge> {
-        self.held.get_mut().take()
+    pub(crate) fn held(&mut self) -> &mut Option<Charge> {
+        self.held.get_mut()
     }
 }
 

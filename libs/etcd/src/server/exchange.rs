@@ -113,18 +113,19 @@ impl Exchange {
         context.check(request).await
     }
 
+    /// Encodes the response of a unary call, and has the call's charge cover it.
+    pub(super) async fn encode(&mut self, response: impl Message) -> Result<Bytes, Status> {
+        let (Context { call, connection, metadata, .. }, length) =
+            (&mut self.context, response.encoded_len());
+        settle(call.held(), connection, length)?;
+        let data = metadata.encoding.encode(response, length, ["", ""]).await?;
+        settle(call.held(), connection, data.len()).map(|()| data)
+    }
+
     /// The reply of a unary call.
-    pub(super) async fn reply(self, outcome: Result<impl Message, Status>) -> Reply {
+    pub(super) fn reply(self, encoded: Result<Bytes, Status>) -> Reply {
         let Self { mut context, inbox, slot } = self;
-        let (encoding, mut charge) = (context.metadata.encoding, context.call.take_held());
-        let encoded = async {
-            let response = outcome?;
-            let length = response.encoded_len();
-            settle(&mut charge, &slot.connection, length)?;
-            let data = encoding.encode(response, length, ["", ""]).await?;
-            settle(&mut charge, &slot.connection, data.len()).map(|()| data)
-        };
-        let encoded = encoded.await;
+        let (encoding, charge) = (context.metadata.encoding, context.call.held().take());
         drop(inbox);
         match (context.conclude(encoded), encoding) {
             (Ok(data), Encoding::Grpc) => Reply::Grpc(Ok(Chunk::of_call(data, slot, charge))),

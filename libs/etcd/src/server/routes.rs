@@ -26,32 +26,33 @@ macro_rules! routes {
             gateway: &[$($gateway),*],
             blocks: routes!(@blocks $kind),
             audience: <$request>::AUDIENCE,
-            start: |exchange| Box::pin(routes!(@$kind exchange $method $request)),
+            #[allow(unused_mut, reason = "a stream consumes its exchange")]
+            start: |mut exchange| Box::pin(routes!(@$kind exchange $method $request)),
         }),*]
     };
     (@blocks unary) => { false };
     (@blocks $kind:ident) => { true };
     (@unary $exchange:ident $method:ident $request:ty) => {
-        async move {
-            let mut exchange = $exchange;
-            let outcome = match exchange.request::<$request>().await {
-                Ok(request) => exchange.context.service().$method(&exchange.context.call, request).await,
-                Err(status) => Err(status),
-            };
-            exchange.reply(outcome).await
-        }
+        routes!(@single $exchange $request, request => {
+            $exchange.context.service().$method(&$exchange.context.call, request)
+        })
     };
     (@blocking $exchange:ident $method:ident $request:ty) => {
+        routes!(@single $exchange $request, request => {
+            let (service, call) = ($exchange.context.service(), &$exchange.context.call);
+            $exchange.context.guard(service.supervise(call, service.$method(call, request)))
+        })
+    };
+    // The future is allocated and copied for each call, so it holds the exchange once, and one stage at a time.
+    (@single $exchange:ident $type:ty, $request:ident => $handler:expr) => {
         async move {
-            let mut exchange = $exchange;
-            let outcome = match (exchange.request::<$request>().await, &exchange.context) {
-                (Ok(request), context) => {
-                    let (service, call) = (context.service(), &context.call);
-                    context.guard(service.supervise(call, service.$method(call, request))).await
-                }
-                (Err(status), _) => Err(status),
-            };
-            exchange.reply(outcome).await
+            let encoded = async {
+                let $request = $exchange.request::<$type>().await?;
+                let response = $handler.await?;
+                $exchange.encode(response).await
+            }
+            .await;
+            $exchange.reply(encoded)
         }
     };
     (@server_stream $exchange:ident $method:ident $request:ty) => {

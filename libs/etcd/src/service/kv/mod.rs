@@ -41,8 +41,7 @@ impl Service {
         if !self.may_be_stale(&request) {
             self.store.barrier(call.deadline).await?;
         }
-        let past = past_version(request.revision);
-        if past.is_none() && request.range_end.is_empty() {
+        if past_version(request.revision).is_none() && request.range_end.is_empty() {
             let projection = range::projection(&request);
             if let Some(loading) = self.store.prefetch(&request.key, projection, call.deadline) {
                 loading.await?;
@@ -54,9 +53,14 @@ impl Service {
                 return Ok(RangeResponse { header: Some(self.header(version)), ..response });
             }
         }
+        // Boxed, because it would enlarge the future of every get.
+        Box::pin(self.range_in_view(call, request)).await
+    }
+
+    async fn range_in_view(&self, call: &Call, request: RangeRequest) -> Result<RangeResponse, Status> {
         let view = self.store.view(call.deadline)?;
         let present = view.version();
-        let view = match past {
+        let view = match past_version(request.revision) {
             Some(version) => view.at(version)?,
             None => view,
         };
@@ -75,17 +79,25 @@ impl Service {
             && past_version(request.revision).is_none_or(|version| version <= self.store.position().version)
     }
 
-    pub(crate) async fn put(&self, call: &Call, request: PutRequest) -> Result<PutResponse, Status> {
-        validate::put(&request)?;
-        let version = self.transact(call, vec![steps::put(&request)]).await?.version;
-        let mut prev_kv = None;
-        if request.prev_kv {
-            let read = self.read_before(call, version, Cost::KEY, move |view, memory| {
-                keys::previous(view, &request.key, memory)
-            });
-            prev_kv = read.await?;
+    /// The future keeps only what it needs of the request, because it is allocated for every put.
+    pub(crate) fn put(
+        &self,
+        call: &Call,
+        request: PutRequest,
+    ) -> impl Future<Output = Result<PutResponse, Status>> {
+        let steps = validate::put(&request).map(|()| vec![steps::put(&request)]);
+        let replaced = request.prev_kv.then_some(request.key);
+        async move {
+            let version = self.transact(call, steps?).await?.version;
+            let mut prev_kv = None;
+            if let Some(key) = replaced {
+                let read = Box::pin(self.read_before(call, version, Cost::KEY, move |view, memory| {
+                    keys::previous(view, &key, memory)
+                }));
+                prev_kv = read.await?;
+            }
+            Ok(PutResponse { header: Some(self.header_with(version)), prev_kv })
         }
-        Ok(PutResponse { header: Some(self.header_with(version)), prev_kv })
     }
 
     /// `physical` changes nothing: this node has applied the compaction, and frees the space in the background.
@@ -99,8 +111,12 @@ impl Service {
         Ok(CompactionResponse { header: Some(self.header(result.version)) })
     }
 
-    pub(super) async fn transact(&self, call: &Call, steps: Vec<Step>) -> Result<CommandResult, Status> {
-        self.execute(call, Command::Transaction(Transaction { steps })).await
+    pub(super) fn transact(
+        &self,
+        call: &Call,
+        steps: Vec<Step>,
+    ) -> impl Future<Output = Result<CommandResult, Status>> {
+        self.execute(call, Command::Transaction(Transaction { steps }))
     }
 }
 

@@ -28,7 +28,8 @@ impl Service {
     pub(crate) async fn txn(&self, call: &Call, request: TxnRequest) -> Result<TxnResponse, Status> {
         validate::txn(&request, self.limits.operations)?;
         if let Some(cost) = cost_if_read_only(&request) {
-            return self.query(call, request, cost).await;
+            // Reads are boxed, because they would enlarge the future of every write.
+            return Box::pin(self.query(call, request, cost)).await;
         }
         let result = self.transact(call, plan::steps(&request)).await?;
         self.respond(call, request, &result).await
@@ -72,11 +73,11 @@ impl Service {
             return Responder::new(outcome, None).txn(&request, &mut decider()).map(with_header);
         }
         let counts = Arc::clone(&self.counts);
-        let read = self.read_before(call, version, cost, move |view, memory| {
+        let read = Box::pin(self.read_before(call, version, cost, move |view, memory| {
             let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut decider())
-        });
+        }));
         read.await.map(with_header)
     }
 }
