@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, ErrorCode, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use quorumkv_server::threads::spawn_essential;
 use quorumkv_state::{Fill, Progress, ReserveThread, RestoreError, Staging, State};
@@ -17,7 +17,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::flusher::{Flusher, Task};
 use crate::fatal::die;
-use crate::node::Done;
+use crate::node::replies::failure_of;
+use crate::node::{Done, OpenCalls};
 
 /// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;
@@ -56,12 +57,23 @@ pub(crate) trait ApplyObserver: std::fmt::Debug + Send + Sync {
     fn installed(&self, snapshot: EntryId);
 }
 
+impl ApplyObserver for OpenCalls {
+    fn applied(&self, entries: &[Arc<Entry>]) {
+        self.complete(entries);
+    }
+
+    /// The snapshot may cover entries that calls wait for. Their retries get the results from the leader.
+    fn installed(&self, _: EntryId) {
+        self.fail_all(&failure_of(ErrorCode::OutcomeUnknown, "a snapshot has replaced this node's state"));
+    }
+}
+
 /// Applies entries in order, either directly or in its thread. The queue needs no bound: the replica accepts
 /// no more entries than its backlog permits, and one chunk of a snapshot at a time.
 #[derive(Debug)]
 pub(crate) struct Applier {
     state: State,
-    observer: Option<Arc<dyn ApplyObserver>>,
+    observers: Vec<Arc<dyn ApplyObserver>>,
     jobs: Sender<Job>,
     /// The number of unfinished jobs of the thread. As long as there are any, no entries are applied
     /// directly.
@@ -77,14 +89,14 @@ impl Applier {
     pub(crate) fn start(
         state: State,
         done: UnboundedSender<Done>,
-        observer: Option<Arc<dyn ApplyObserver>>,
+        observers: Vec<Arc<dyn ApplyObserver>>,
     ) -> std::io::Result<Self> {
         let (jobs, queue) = channel();
         let unfinished = Arc::new(AtomicUsize::new(0));
         let (flusher, flusher_thread) = Flusher::start(state.clone(), done.clone())?;
         let worker = Worker {
             state: state.clone(),
-            observer: observer.clone(),
+            observers: observers.clone(),
             done,
             unfinished: Arc::clone(&unfinished),
             taken: 0,
@@ -95,7 +107,7 @@ impl Applier {
         let thread = spawn_essential("kvd", "applier", move || worker.run(&queue))?;
         let reserve = ReserveThread::start(state.clone())?;
         let threads = [thread, flusher_thread];
-        Ok(Self { state, observer, jobs, unfinished, flusher, threads, _reserve: reserve })
+        Ok(Self { state, observers, jobs, unfinished, flusher, threads, _reserve: reserve })
     }
 
     /// Queues a job.
@@ -119,7 +131,7 @@ impl Applier {
             return None;
         }
         let fill = self.state.gather(&entries);
-        self.observer.iter().for_each(|observer| observer.applied(&entries));
+        self.observers.iter().for_each(|observer| observer.applied(&entries));
         if fill >= Fill::High {
             self.flusher.request_move(last);
         }
@@ -140,7 +152,7 @@ impl Applier {
 
 struct Worker {
     state: State,
-    observer: Option<Arc<dyn ApplyObserver>>,
+    observers: Vec<Arc<dyn ApplyObserver>>,
     done: UnboundedSender<Done>,
     unfinished: Arc<AtomicUsize>,
     /// Jobs that were taken from the queue since `unfinished` was last updated.
@@ -213,7 +225,7 @@ impl Worker {
         while !self.flusher.is_broken() && !entries.is_empty() {
             let (some, others) = entries.split_at(few(entries));
             let (fill, last) = (self.state.gather(some), some[some.len() - 1].id.version);
-            self.observer.iter().for_each(|observer| observer.applied(some));
+            self.observers.iter().for_each(|observer| observer.applied(some));
             self.report(Done::Applied(last));
             if fill >= Fill::High {
                 self.flusher.request_move(last);
@@ -271,7 +283,7 @@ impl Worker {
         };
         self.flusher.submit(Task::Install(Box::new(staging)));
         self.flusher.wait();
-        self.observer.iter().for_each(|observer| observer.installed(snapshot));
+        self.observers.iter().for_each(|observer| observer.installed(snapshot));
         self.report(Done::Installed { snapshot });
     }
 

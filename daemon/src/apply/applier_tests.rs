@@ -17,7 +17,7 @@ fn start(dir: &TempDir) -> (Applier, UnboundedReceiver<Done>) {
     #[allow(clippy::disallowed_methods, reason = "a test sends a handful")]
     let (done_in, done) = unbounded_channel();
     let state = State::open(dir.path(), Options::default()).expect("a new state");
-    (Applier::start(state, done_in, None).expect("a thread"), done)
+    (Applier::start(state, done_in, Vec::new()).expect("a thread"), done)
 }
 
 /// Waits until the thread has nothing left to do.

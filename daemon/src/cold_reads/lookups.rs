@@ -42,7 +42,7 @@ pub(super) fn visit<'a>(event: &'a Event, state: &State, visit: Visitor<'a, '_>)
             }
         }
         Event::Call(LeaderCall { operation: LeaderOperation::Command(request), .. }) => {
-            visit_command(&request.command, state.settings().history.is_some(), visit);
+            visit_command(&request.command, state, visit);
         }
         _ => {}
     }
@@ -54,7 +54,9 @@ fn visit_write<'a>(write: &'a Write, has_history: bool, visit: Visitor<'a, '_>) 
     }
 }
 
-fn visit_command<'a>(command: &'a Command, has_history: bool, visit: Visitor<'a, '_>) {
+/// Visits the lookups that the evaluation of a command may make.
+pub(super) fn visit_command<'a>(command: &'a Command, state: &State, visit: Visitor<'a, '_>) {
+    let has_history = state.settings().history.is_some();
     let transaction = match command {
         Command::Write(write) => return visit_write(write, has_history, visit),
         Command::Revoke { lease } => return visit(Lookup::Scan(Scan::Revoke(*lease))),

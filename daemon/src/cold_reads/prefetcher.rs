@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, LeaseId};
 use quorumkv_state::{Pin, State};
 
@@ -44,6 +45,13 @@ impl Prefetcher {
     /// Whether no client's request waits.
     pub(crate) const fn is_empty(&self) -> bool {
         self.requests == 0
+    }
+
+    /// Whether the replica can evaluate a command without a wait for the disk.
+    pub(crate) fn is_resident(&self, command: &Command) -> bool {
+        let (state, mut missing) = (self.node.state(), Missing::Nothing);
+        lookups::visit_command(command, state, &mut |lookup| missing.add(lookup, state));
+        missing == Missing::Nothing
     }
 
     /// Returns the event if all of its keys are in memory. Otherwise it comes back in an [`Event::Prefetched`], unless
@@ -128,15 +136,19 @@ enum Missing {
 impl Missing {
     fn of(event: &Event, state: &State) -> Self {
         let mut missing = Self::Nothing;
-        lookups::visit(event, state, &mut |lookup| match lookup {
-            Lookup::Key(key, need) if missing == Self::Nothing && !state.is_resident(key, need) => {
-                missing = Self::Keys;
+        lookups::visit(event, state, &mut |lookup| missing.add(lookup, state));
+        missing
+    }
+
+    fn add(&mut self, lookup: Lookup, state: &State) {
+        match lookup {
+            Lookup::Key(key, need) if *self == Self::Nothing && !state.is_resident(key, need) => {
+                *self = Self::Keys
             }
             // Which blocks are cached is not known.
-            Lookup::Scan(_) if !state.fits_cache() => missing = Self::Ranges,
+            Lookup::Scan(_) if !state.fits_cache() => *self = Self::Ranges,
             Lookup::Key(..) | Lookup::Scan(_) => {}
-        });
-        missing
+        }
     }
 }
 

@@ -6,19 +6,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_client::sequences::Sequences;
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_protocol::access::Identity;
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
-use quorumkv_protocol::{Certainty, ClientId, ErrorCode, Rejection};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Version};
+use quorumkv_replica::Proposal;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout_at};
 
 use crate::node::replies::{SHUTTING_DOWN, failure_of};
-use crate::node::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo};
+use crate::node::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo, Ticket};
 use crate::serve::Forwarder;
 
 /// The first pause before a retry. It is short, because a request that finds no leader waits in the forwarder.
@@ -32,13 +32,25 @@ const LARGE_NOT_UPGRADED: &str =
     "kvd: the first request of this size needs all members: upgrade and start them";
 
 /// One client of the leader, which all connections of the port share.
+#[derive(Clone)]
 pub(super) struct LeaderClient {
-    node: Arc<Node>,
+    pub(super) node: Arc<Node>,
     forwarder: Forwarder,
-    sequences: Arc<Sequences>,
     /// The most keys that a transaction may change.
     max_keys: u32,
 }
+
+/// A command and its request id, which all attempts carry.
+pub(super) struct OpenWrite<'a> {
+    pub(super) ticket: Ticket<'a>,
+    since: Version,
+    command: Command,
+    user: Option<Identity>,
+    deadline: Instant,
+}
+
+/// The result of sending a request once.
+pub(super) type Attempt = Result<ExtensionResponse, Failure>;
 
 /// Exponential backoff within a deadline.
 pub(super) struct Backoff {
@@ -62,66 +74,75 @@ impl Backoff {
     }
 }
 
-/// Whether a failure may pass by itself within a client's deadline.
-pub(super) const fn is_transient(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::NotLeader
-            | ErrorCode::NotReady
-            | ErrorCode::NoQuorum
-            | ErrorCode::OutcomeUnknown
-            | ErrorCode::Superseded
-            | ErrorCode::Overloaded
-            | ErrorCode::Conflict
-            | ErrorCode::ReadTimedOut
-    )
+impl OpenWrite<'_> {
+    pub(super) fn proposal(&self) -> Proposal {
+        let (request, floor) = (self.ticket.id(), self.ticket.floor);
+        let request = CommandRequest { request, floor, since: self.since, command: self.command.clone() };
+        Proposal { request, user: self.user.clone() }
+    }
 }
 
 impl LeaderClient {
-    pub(super) fn new(node: Arc<Node>, forwarder: Forwarder, max_keys: u32) -> Self {
-        Self { node, forwarder, sequences: Sequences::new(ClientId::new(rand::random())), max_keys }
+    pub(super) const fn new(node: Arc<Node>, forwarder: Forwarder, max_keys: u32) -> Self {
+        Self { node, forwarder, max_keys }
     }
 
-    /// Commits a command exactly once. The leader checks the rights of `user`, if there is one.
+    /// Gives a command its request id. The leader checks the rights of `user`, if there is one.
+    pub(super) fn begin(&self, command: Command, user: Option<Identity>, deadline: Instant) -> OpenWrite<'_> {
+        let (ticket, since) = (self.node.open_calls.begin(), self.node.freshness.committed());
+        OpenWrite { ticket, since, command, user, deadline }
+    }
+
+    /// Commits a write exactly once, and waits until this node has applied it. It may have had a `first` attempt.
     ///
     /// A transaction becomes a large one only when it has exceeded a limit, because older releases cannot read those.
     pub(super) async fn commit(
         &self,
-        command: Command,
-        user: Option<Identity>,
-        deadline: Instant,
+        mut write: OpenWrite<'_>,
+        first: Option<Box<Attempt>>,
     ) -> Result<CommandResult, Status> {
-        match (self.decide(&command, user.as_ref(), deadline).await?, command) {
+        let decided = self.decide(&mut write, first).await?;
+        let OpenWrite { ticket, command, user, deadline, .. } = write;
+        drop(ticket);
+        let result = match (decided, command) {
             (Err(Rejection::LimitExceeded(limit)), Command::Transaction(transaction))
                 if limit.widened() != limit =>
             {
                 let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
-                self.decide(&large, user.as_ref(), deadline).await?.map_err(|reason| match reason {
-                    Rejection::NotUpgraded => Status::new(Code::FailedPrecondition, LARGE_NOT_UPGRADED),
-                    reason => reason.into(),
-                })
+                self.decide(&mut self.begin(large, user, deadline), None).await?.map_err(|reason| {
+                    match reason {
+                        Rejection::NotUpgraded => Status::new(Code::FailedPrecondition, LARGE_NOT_UPGRADED),
+                        reason => reason.into(),
+                    }
+                })?
             }
-            (decided, _) => Ok(decided?),
+            (decided, _) => decided?,
+        };
+        if !self.node.freshness.has_applied(result.version) {
+            let applied = timeout_at(deadline.into(), self.node.freshness.applied(result.version));
+            applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
         }
+        Ok(result)
     }
 
-    /// Sends a command until it is executed, or rejected without any effect.
+    /// Sends a write until it is executed, or rejected without any effect.
     async fn decide(
         &self,
-        command: &Command,
-        user: Option<&Identity>,
-        deadline: Instant,
+        write: &mut OpenWrite<'_>,
+        mut first: Option<Box<Attempt>>,
     ) -> Result<Result<CommandResult, Rejection>, Status> {
-        if let Err(reason) = command.validate() {
+        if let Err(reason) = write.command.validate() {
             return Ok(Err(reason));
         }
-        let (ticket, mut backoff) = (self.sequences.begin(), Backoff::until(deadline));
-        let (mut since, mut certainty) = (self.node.freshness.committed(), Certainty::NotApplied);
+        let (mut backoff, mut certainty) = (Backoff::until(write.deadline), Certainty::NotApplied);
         loop {
-            let (request, floor) = (ticket.id(), self.sequences.floor());
-            let request = CommandRequest { request, floor, since, command: command.clone() };
-            let operation = LeaderOperation::Command(request);
-            let (status, is_retriable) = match self.send(operation, user.cloned(), deadline).await {
+            let attempt = if let Some(attempt) = first.take() {
+                *attempt
+            } else {
+                let Proposal { request, user } = write.proposal();
+                self.send(LeaderOperation::Command(request), user, write.deadline).await
+            };
+            let (status, is_retriable) = match attempt {
                 Ok(ExtensionResponse::Executed(result)) => return Ok(Ok(result)),
                 Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
                     if certainty == Certainty::Unknown =>
@@ -135,14 +156,14 @@ impl LeaderClient {
                 Err(Failure { code: ErrorCode::RequestExpired, .. })
                     if certainty == Certainty::NotApplied =>
                 {
-                    since = self.node.freshness.committed();
+                    write.since = self.node.freshness.committed();
                     (Status::TIMED_OUT, true)
                 }
                 Err(failure) => {
                     if failure.code.certainty() == Certainty::Unknown {
                         certainty = Certainty::Unknown;
                     }
-                    let is_retriable = is_transient(failure.code);
+                    let is_retriable = failure.code.is_transient();
                     (failure.into(), is_retriable)
                 }
             };
@@ -166,19 +187,19 @@ impl LeaderClient {
                 Ok(ExtensionResponse::Lease(answer)) => return Ok(answer),
                 Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
                 Ok(_) => return Err(Status::UNHEALTHY),
-                Err(failure) if is_transient(failure.code) && backoff.pause().await => {}
+                Err(failure) if failure.code.is_transient() && backoff.pause().await => {}
                 Err(failure) => return Err(failure.into()),
             }
         }
     }
 
     /// One attempt. The replica and the forwarder answer by the deadline, so this needs no timer.
-    async fn send(
+    pub(super) async fn send(
         &self,
         operation: LeaderOperation,
         user: Option<Identity>,
         deadline: Instant,
-    ) -> Result<ExtensionResponse, Failure> {
+    ) -> Attempt {
         let (reply, response) = oneshot::channel();
         let call =
             LeaderCall { operation, user, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };

@@ -4,17 +4,21 @@
 //! | Module | Job |
 //! |---|---|
 //! | `store`, `view` | keys and leases |
-//! | `leader` | request ids and retries |
+//! | `batcher`, `blocks`, `quorum` | calls that arrive together; their writes; their read barrier |
+//! | `leader` | requests that travel alone, and retries |
 //! | `events`, `horizon` | watches; when idle ones are told of progress |
 //! | `cluster` | members and status |
 //! | `admission`, `accounts` | TLS; users and rights |
 
 mod accounts;
 mod admission;
+mod batcher;
+mod blocks;
 mod cluster;
 mod events;
 mod horizon;
 mod leader;
+mod quorum;
 mod store;
 mod view;
 
@@ -118,7 +122,7 @@ impl Port {
     /// Catches up, so that no client sees an older revision than before a restart, and turns history on.
     async fn prepare(&self) {
         let deadline = || Instant::now() + self.node.settings.read_timeout;
-        while !self.node.is_ready() || self.store.catch_up(deadline()).await.is_err() {
+        while !self.node.is_ready() || self.store.quorum().catch_up(deadline()).await.is_err() {
             sleep(START_PAUSE).await;
         }
         // The barrier can pass before the node has published that its users are current.

@@ -8,24 +8,28 @@ use quorumkv_etcd::service::RequestLimits;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{Pending, Position, Store, View};
 use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::block::Block;
 use quorumkv_protocol::command::{Command, CommandResult};
+use quorumkv_protocol::hello::BLOCKS;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
+use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_protocol::transaction::{Path, Step};
+use quorumkv_protocol::transaction::{Path, Step, Transaction};
 use quorumkv_protocol::{ClusterId, Version};
+use quorumkv_replica::requests::Done;
 use quorumkv_server::memory;
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::timeout_at;
 
-use super::leader::{Backoff, LeaderClient, is_transient};
+use super::batcher::Batcher;
+use super::blocks::BlockSender;
+use super::leader::LeaderClient;
+use super::quorum::{OUTAGE_TIMEOUT, Quorum};
 use super::view::{NodeView, check_reached, checked, revision_at};
 use crate::node::{Lane, Node};
 use crate::serve::{Forwarder, blocking_slot};
 use crate::watch::Hub;
-
-/// How often a waiting read checks whether its node is isolated. etcd's clients then repeat it at another node.
-const ISOLATION_CHECK: Duration = Duration::from_secs(1);
 
 /// A response may take this fraction of the usable memory. It needs over twice its size while it is encoded, and the
 /// allocator may still hold as much of the one before.
@@ -34,14 +38,12 @@ const MEMORY_PER_RESPONSE: u64 = 8;
 /// A transaction may change one key for so many bytes of the usable memory. A change takes about a quarter of that.
 const MEMORY_PER_CHANGED_KEY: u64 = 4 << 10;
 
-/// After this time, a call stops waiting for a cluster that its node has lost touch with, whatever its deadline. It is
-/// etcd's timeout of requests.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(7);
-
 pub(super) struct NodeStore {
     node: Arc<Node>,
     hub: Arc<Hub>,
     leader: LeaderClient,
+    blocks: Arc<Batcher<BlockSender>>,
+    barriers: Arc<Batcher<Quorum>>,
     /// Held by the one request that turns history on.
     enabling_history: Mutex<()>,
     max_response_bytes: usize,
@@ -56,7 +58,13 @@ impl NodeStore {
         let affordable =
             memory::usable_bytes().and_then(|bytes| (bytes / MEMORY_PER_RESPONSE).try_into().ok());
         let max_response_bytes = affordable.unwrap_or(usize::MAX).max(32 << 20).max(2 * limits.bytes);
-        Self { node, hub, leader, enabling_history: Mutex::default(), max_response_bytes }
+        let blocks = Batcher::new(BlockSender(leader.clone()));
+        let barriers = Batcher::new(Quorum { node: Arc::clone(&node), hub: Arc::clone(&hub) });
+        Self { node, hub, leader, blocks, barriers, enabling_history: Mutex::default(), max_response_bytes }
+    }
+
+    pub(super) fn quorum(&self) -> &Quorum {
+        &self.barriers.handler
     }
 
     fn has_history(&self) -> bool {
@@ -65,15 +73,23 @@ impl NodeStore {
 
     /// Turns history on if it is off. Revisions mean nothing without it.
     pub(super) async fn require_history(&self, deadline: Instant) -> Result<(), Status> {
+        if self.has_history() {
+            return Ok(());
+        }
         // Boxed, because it is rare and would enlarge the future of every request.
-        if self.has_history() { Ok(()) } else { Box::pin(self.enable_history(deadline)).await }
+        Box::pin(self.quorum().unless_cut_off(
+            OUTAGE_TIMEOUT,
+            Status::TIMED_OUT,
+            self.enable_history(deadline),
+        ))
+        .await
     }
 
     async fn enable_history(&self, deadline: Instant) -> Result<(), Status> {
         let turn = timeout_at(deadline.into(), self.enabling_history.lock()).await;
         let _turn = turn.map_err(|_| Status::TIMED_OUT)?;
         // A node that lags must not replace the retention that an operator has chosen.
-        self.catch_up(deadline).await?;
+        self.quorum().catch_up(deadline).await?;
         if !self.has_history() {
             self.commit(Command::SetHistory(Some(Retention::default())), None, deadline).await?;
             tracing::info!("turned history on for etcd's API");
@@ -81,67 +97,12 @@ impl NodeStore {
         Ok(())
     }
 
-    /// Passes a read barrier, retrying through a takeover.
-    pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Status> {
-        let pass = async {
-            let mut backoff = Backoff::until(deadline);
-            loop {
-                let Err(failure) = self.node.freshness.barrier(deadline).await else { return Ok(()) };
-                if !is_transient(failure.code)
-                    || self.node.availability.is_quarantined()
-                    || !backoff.pause().await
-                {
-                    return Err(failure.into());
-                }
-            }
-        };
-        let give_up = async {
-            loop {
-                sleep(ISOLATION_CHECK).await;
-                if self.hub.is_isolated() {
-                    return Err(Status::NO_LEADER);
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            passed = pass => passed,
-            failed = give_up => failed,
-        }
-    }
-
-    /// Runs a call that needs the other nodes. It fails with `status` if this node is out of touch with them for
-    /// long, so that its client can try another.
-    async fn unless_cut_off<T>(
-        &self,
-        patience: Duration,
-        status: Status,
-        call: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Status> {
-        let give_up = async {
-            sleep(patience).await;
-            // A node that was only busy looks the same for a moment.
-            loop {
-                self.hub.outage(true).await;
-                sleep(ISOLATION_CHECK).await;
-                if self.hub.is_isolated() || self.hub.refusal().is_some() {
-                    return;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            outcome = call => outcome,
-            () = give_up => Err(status),
-        }
-    }
-
     /// The version that the leader has to find in its history for a read at a revision. It knows only the end of its
     /// log, so a revision after the last change becomes one beyond that.
     async fn required_version(&self, revision: Version, deadline: Instant) -> Result<Version, Status> {
         let is_reached = || check_reached(&self.node, revision, self.node.state().applied().version).is_ok();
         if !is_reached() {
-            self.catch_up(deadline).await?;
+            self.quorum().catch_up(deadline).await?;
         }
         Ok(if is_reached() { revision } else { Version::new(u64::MAX) })
     }
@@ -155,33 +116,95 @@ impl NodeStore {
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
         let state = self.node.state();
-        self.catch_up(deadline).await?;
+        self.quorum().catch_up(deadline).await?;
         check_reached(&self.node, version, state.applied().version)?;
         match self.commit(Command::Compact { version }, user, deadline).await {
-            Err(status) if status == Status::COMPACTED => self.catch_up(deadline).await?,
+            Err(status) if status == Status::COMPACTED => self.quorum().catch_up(deadline).await?,
             outcome => return outcome,
         }
         if version != state.settings().compacted || !self.hub.request_mark(version) {
             return Err(Status::COMPACTED);
         }
-        let (version, path) = (state.applied().version, Path::default());
-        Ok(CommandResult { version, path, deleted: 0, reads: Vec::new(), reads_lost: false, leader: None })
+        Ok(result_of(state.applied().version, Path::default(), 0))
     }
 
-    /// Commits a command, and waits until this node has applied it.
+    /// Whether the cluster is ready for blocks. A write that waits for a leader waits alone, so that it is withdrawn
+    /// if its client gives up.
+    fn takes_blocks(&self) -> bool {
+        self.has_history() && self.node.topology.has_leader() && !self.node.topology.has_member_below(BLOCKS)
+    }
+
+    /// Sends a transaction in a block, and takes its result from the applied entry. Any retry travels alone.
+    async fn execute_in_block(
+        &self,
+        transaction: Transaction,
+        user: Option<Identity>,
+        deadline: Instant,
+    ) -> Result<CommandResult, Status> {
+        let write = self.leader.begin(Command::Transaction(transaction), user, deadline);
+        let give_up = Instant::now() + OUTAGE_TIMEOUT;
+        let block = self.blocks.join(write.proposal(), deadline.min(give_up));
+        let answer = write.ticket.answer().await;
+        drop(block);
+        let attempt = match answer {
+            Ok(Done { version, outcome: Outcome::Executed { path, deleted } }) => {
+                return Ok(result_of(version, path, deleted));
+            }
+            Ok(Done { outcome: Outcome::Rejected(reason), .. }) => Box::new(Ok(reason.into())),
+            Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
+            Err(failure) => Box::new(Err(*failure)),
+        };
+        let patience = give_up.saturating_duration_since(Instant::now());
+        // Boxed, because it is rare and would enlarge the future of every write.
+        Box::pin(self.quorum().unless_cut_off(
+            patience,
+            Status::OUTCOME_UNKNOWN,
+            self.leader.commit(write, Some(attempt)),
+        ))
+        .await
+    }
+
+    async fn execute_alone(
+        &self,
+        command: Command,
+        user: Option<Identity>,
+        deadline: Instant,
+    ) -> Result<CommandResult, Status> {
+        // A large transaction can itself keep the node behind for seconds.
+        let micros = command
+            .transaction()
+            .map_or(0, |transaction| transaction.bytes() + 1000 * transaction.steps.len());
+        let patience = OUTAGE_TIMEOUT + Duration::from_micros(micros as u64);
+        let execute = async move {
+            self.require_history(deadline).await?;
+            match command {
+                Command::Compact { version } => Box::pin(self.compact(version, user, deadline)).await,
+                Command::Transaction(mut transaction) => {
+                    for step in &mut transaction.steps {
+                        if let Step::RequireVersion { version } = step {
+                            *version = Box::pin(self.required_version(*version, deadline)).await?;
+                        }
+                    }
+                    self.commit(Command::Transaction(transaction), user, deadline).await
+                }
+                command => self.commit(command, user, deadline).await,
+            }
+        };
+        self.quorum().unless_cut_off(patience, Status::OUTCOME_UNKNOWN, execute).await
+    }
+
     async fn commit(
         &self,
         command: Command,
         user: Option<Identity>,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
-        let result = self.leader.commit(command, user, deadline).await?;
-        if !self.node.freshness.has_applied(result.version) {
-            let applied = timeout_at(deadline.into(), self.node.freshness.applied(result.version));
-            applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
-        }
-        Ok(result)
+        self.leader.commit(self.leader.begin(command, user, deadline), None).await
     }
+}
+
+const fn result_of(version: Version, path: Path, deleted: u32) -> CommandResult {
+    CommandResult { version, path, deleted, reads: Vec::new(), reads_lost: false, leader: None }
 }
 
 impl Store for NodeStore {
@@ -205,27 +228,13 @@ impl Store for NodeStore {
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, CommandResult> {
-        // A large transaction can itself keep the node behind for seconds.
-        let micros = command
-            .transaction()
-            .map_or(0, |transaction| transaction.bytes() + 1000 * transaction.steps.len());
-        let patience = OUTAGE_TIMEOUT + Duration::from_micros(micros as u64);
-        Box::pin(self.unless_cut_off(patience, Status::OUTCOME_UNKNOWN, async move {
-            self.node.load.add_request();
-            self.require_history(deadline).await?;
-            match command {
-                Command::Compact { version } => Box::pin(self.compact(version, user, deadline)).await,
-                Command::Transaction(mut transaction) => {
-                    for step in &mut transaction.steps {
-                        if let Step::RequireVersion { version } = step {
-                            *version = Box::pin(self.required_version(*version, deadline)).await?;
-                        }
-                    }
-                    self.commit(Command::Transaction(transaction), user, deadline).await
-                }
-                command => self.commit(command, user, deadline).await,
+        self.node.load.add_requests(1);
+        match command {
+            Command::Transaction(transaction) if Block::admits(&transaction) && self.takes_blocks() => {
+                Box::pin(self.execute_in_block(transaction, user, deadline))
             }
-        }))
+            command => Box::pin(self.execute_alone(command, user, deadline)),
+        }
     }
 
     fn leases(
@@ -234,7 +243,7 @@ impl Store for NodeStore {
         user: Option<Identity>,
         deadline: Instant,
     ) -> Pending<'_, LeaseAnswer> {
-        Box::pin(self.unless_cut_off(
+        Box::pin(self.quorum().unless_cut_off(
             OUTAGE_TIMEOUT,
             Status::TIMED_OUT,
             self.leader.leases(query, user, deadline),
@@ -242,14 +251,14 @@ impl Store for NodeStore {
     }
 
     fn barrier(&self, deadline: Instant) -> Pending<'_, ()> {
-        Box::pin(self.unless_cut_off(OUTAGE_TIMEOUT, Status::TIMED_OUT, async move {
-            self.catch_up(deadline).await?;
+        Box::pin(async move {
+            self.barriers.join((), deadline).await.ok_or(Status::STOPPED)??;
             self.require_history(deadline).await
-        }))
+        })
     }
 
     fn item(&self, key: &Bytes, projection: Projection) -> Result<(Option<KeyValue>, Version), Status> {
-        self.node.load.add_request();
+        self.node.load.add_requests(1);
         let database = self.node.state().database();
         checked(&self.node, database, self.node.state().item(key, projection))
     }

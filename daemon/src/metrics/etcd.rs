@@ -46,7 +46,7 @@ impl Metrics {
         self.etcd.calls.get_or_create(&Method { method }).observe(duration.as_secs_f64());
         let kind = kind_of(method);
         let counted = kind.unwrap_or(Kind::Other);
-        self.count_request(counted, counted.name());
+        self.count_request(counted, counted.name(), 1);
         if let Some(kind) = kind {
             self.responses.record(kind, duration);
         }

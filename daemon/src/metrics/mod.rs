@@ -6,7 +6,7 @@ mod features;
 mod responses;
 mod watches;
 
-pub(crate) use responses::{Kind, LatencyCounts, Received};
+pub(crate) use responses::{Kind, LatencyCounts, Received, requests_in};
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -224,19 +224,19 @@ impl Metrics {
 
     /// A request was received.
     pub(crate) fn request(&self, request: &AnyRequest) {
-        self.count_request(Kind::of(request), request.operation());
+        self.count_request(Kind::of(request), request.operation(), requests_in(request));
     }
 
-    fn count_request(&self, kind: Kind, operation: &'static str) {
+    fn count_request(&self, kind: Kind, operation: &'static str, count: u64) {
         match kind {
-            Kind::Write => self.usual.write.inc(),
-            Kind::Get => self.usual.get.inc(),
-            Kind::GetLocal => self.usual.get_local.inc(),
-            Kind::Transaction => self.usual.transaction.inc(),
-            Kind::Query => self.usual.query.inc(),
-            Kind::Range => self.usual.range.inc(),
+            Kind::Write => self.usual.write.inc_by(count),
+            Kind::Get => self.usual.get.inc_by(count),
+            Kind::GetLocal => self.usual.get_local.inc_by(count),
+            Kind::Transaction => self.usual.transaction.inc_by(count),
+            Kind::Query => self.usual.query.inc_by(count),
+            Kind::Range => self.usual.range.inc_by(count),
             Kind::Scan | Kind::Lease | Kind::Other => {
-                self.requests.get_or_create(&Operation { operation }).inc()
+                self.requests.get_or_create(&Operation { operation }).inc_by(count)
             }
         };
     }

@@ -68,11 +68,20 @@ impl Kind {
                 Command::Grant { .. } | Command::Revoke { .. } => Self::Lease,
                 _ => Self::Other,
             },
+            ExtensionRequest::Block(_) => Self::Transaction,
             ExtensionRequest::Query { .. } => Self::Query,
             ExtensionRequest::Range(_) => Self::Range,
             ExtensionRequest::Lease(_) | ExtensionRequest::LeaseKeys(_) => Self::Lease,
             _ => Self::Other,
         }
+    }
+}
+
+/// The number of requests that a message counts as.
+pub(crate) const fn requests_in(request: &AnyRequest) -> u64 {
+    match request {
+        AnyRequest::Extension(ExtensionRequest::Block(block)) => block.requests.len() as u64,
+        _ => 1,
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) struct LeaderCall {
 pub(crate) enum LeaderOperation {
     /// A change of keys, leases, users or the history. A plain write is a [`Command::Write`].
     Command(CommandRequest),
+    /// Small transactions, which the owner handles one by one. Their entries answer them.
+    Block(Vec<CommandRequest>),
     Lease(LeaseQuery),
     Members,
     Change {
@@ -51,15 +53,19 @@ impl LeaderOperation {
     pub(crate) const fn command(&self) -> Option<&Command> {
         match self {
             Self::Command(request) => Some(&request.command),
-            Self::Lease(_) | Self::Members | Self::Change { .. } => None,
+            Self::Block(_) | Self::Lease(_) | Self::Members | Self::Change { .. } => None,
         }
     }
 
     /// The bytes of the operation's keys and values.
     pub(crate) fn bytes(&self) -> usize {
-        match self.command() {
-            Some(Command::Write(write)) => write.key().len() + write.value().map_or(0, Bytes::len),
-            command => command.and_then(Command::transaction).map_or(0, Transaction::bytes),
+        let bytes = |command: &Command| match command {
+            Command::Write(write) => write.key().len() + write.value().map_or(0, Bytes::len),
+            command => command.transaction().map_or(0, Transaction::bytes),
+        };
+        match self {
+            Self::Block(requests) => requests.iter().map(|request| bytes(&request.command)).sum(),
+            operation => operation.command().map_or(0, bytes),
         }
     }
 }

@@ -16,7 +16,7 @@ use quorumkv_state::{Scrub, Scrubbed, Shortage, View};
 use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
 
-use super::{LeaderCall, Prefetched, Scan};
+use super::{LeaderCall, LeaderOperation, Prefetched, Scan};
 use crate::node::ReplyTo;
 
 /// An event for the owner. The queue is bounded: senders wait when the owner is behind.
@@ -58,6 +58,7 @@ impl Event {
     pub(crate) const fn requests(&self) -> usize {
         match self {
             Self::Batch(events) | Self::Prefetched { events, .. } => events.len(),
+            Self::Call(LeaderCall { operation: LeaderOperation::Block(requests), .. }) => requests.len(),
             _ => 1,
         }
     }

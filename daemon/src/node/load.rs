@@ -10,9 +10,9 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// A client's request to read or write was received.
-    pub(crate) fn add_request(&self) {
-        self.requests.fetch_add(1, Ordering::Relaxed);
+    /// Clients' requests to read or write were received.
+    pub(crate) fn add_requests(&self, count: u64) {
+        self.requests.fetch_add(count, Ordering::Relaxed);
     }
 
     pub(crate) fn set_leads(&self, leads: bool) {

@@ -3,12 +3,14 @@
 mod access;
 mod age;
 mod availability;
+mod block_reply;
 mod call;
 mod cold_reader;
 mod events;
 mod freshness;
 mod health;
 mod load;
+mod open_calls;
 pub(crate) mod replies;
 mod scan;
 mod settings;
@@ -25,6 +27,7 @@ pub(crate) use cold_reader::{Lane, Prefetched, SLOW_DISK};
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
 pub(crate) use health::CONNECTED;
 pub(crate) use load::Load;
+pub(crate) use open_calls::{OpenCalls, Ticket};
 pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};
 pub(crate) use status::{NO_MEMBER_LEFT, STOPPING, quorum_lost};
@@ -36,7 +39,7 @@ use std::time::Instant;
 
 use quorumkv_node::{Dialer, Peers, Routes, Tasks};
 use quorumkv_protocol::client::NodeRole;
-use quorumkv_protocol::{ClusterId, NodeId};
+use quorumkv_protocol::{ClientId, ClusterId, NodeId};
 use quorumkv_replica::{Status, Timestamp};
 use quorumkv_secure::Security;
 use quorumkv_state::State;
@@ -85,6 +88,7 @@ pub(crate) struct Node {
     /// The owner's queue for messages of other members.
     pub(crate) peers: mpsc::Sender<Event>,
     pub(crate) routes: Arc<Routes>,
+    pub(crate) open_calls: Arc<OpenCalls>,
 
     pub(crate) tasks: Tasks,
     /// The writes that this node has to forward to the leader, and the connections of etcd's clients. A
@@ -125,6 +129,7 @@ impl Node {
             health: Health::new(Arc::clone(&metrics)),
             timeline: Timeline::default(),
             load: Arc::default(),
+            open_calls: Arc::new(OpenCalls::new(ClientId::new(rand::random()))),
             dialer: config.dialer(),
             forwarded: TaskTracker::new(),
             availability,

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::Session;
+use super::block_reply::PartReply;
 use crate::metrics::{Kind, Received};
 
 /// The memory budget for small requests and response values across all connections, in bytes. Large ones have
@@ -34,6 +35,8 @@ pub(crate) enum ReplyTo {
     Connection(ConnectionReply),
     /// To a task of this node, which accounts for the memory itself.
     Task(oneshot::Sender<AnyResponse>),
+    /// To the block that the request is a part of.
+    Part(PartReply),
 }
 
 /// The place of a response in the queue of a connection.
@@ -163,7 +166,7 @@ impl ReplyTo {
     pub(crate) fn session(&self) -> Option<&Session> {
         match self {
             Self::Connection(reply) => Some(&reply.slot.connection.session),
-            Self::Task(_) => None,
+            Self::Task(_) | Self::Part(_) => None,
         }
     }
 
@@ -186,6 +189,7 @@ impl ReplyTo {
         let ConnectionReply { responses, correlation, received, mut slot, audit } = match self {
             Self::Connection(reply) => reply,
             Self::Task(task) => return drop(task.send(body)),
+            Self::Part(part) => return part.send(body),
         };
         // The client of a plain write knows no rejections.
         if let AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) =
@@ -213,6 +217,7 @@ impl ReplyTo {
         match self {
             Self::Connection(reply) => reply.responses.is_closed(),
             Self::Task(task) => task.is_closed(),
+            Self::Part(part) => part.is_abandoned(),
         }
     }
 

@@ -135,6 +135,10 @@ impl Topology {
         self.leadership.borrow().clone()
     }
 
+    pub(crate) fn has_leader(&self) -> bool {
+        *self.leadership.borrow() != Leadership::Unknown
+    }
+
     pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{Identity, UserRequest};
+use quorumkv_protocol::block::Block;
 use quorumkv_protocol::client::{Consistency, Failure, Request, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
-use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::hello::{BLOCKS, TRANSACTIONS};
 
 use super::queries::Read;
 use crate::node::replies::failure_of;
@@ -75,6 +76,7 @@ impl Operation {
     fn of_extension(request: ExtensionRequest) -> Result<Self, Failure> {
         Ok(match request {
             ExtensionRequest::Command(request) => Self::Leader(LeaderOperation::Command(request)),
+            ExtensionRequest::Block(block) => Self::Leader(LeaderOperation::Block(block.requests)),
             ExtensionRequest::Lease(query) => Self::Leader(LeaderOperation::Lease(query)),
             ExtensionRequest::ScanKeys { prefix, after, limit, consistency } => {
                 let (source, projection) = (Source::Present, Projection::Keys);
@@ -119,6 +121,7 @@ pub(super) fn encode(operation: LeaderOperation, user: Option<Identity>) -> AnyR
         }) => UserRequest::Write(WriteRequest { request, floor, since, write }),
         LeaderOperation::Command(request) => UserRequest::Command(request),
         LeaderOperation::Lease(query) => UserRequest::Lease(query),
+        LeaderOperation::Block(requests) => return ExtensionRequest::Block(Block { user, requests }).into(),
         LeaderOperation::Members => return Request::Members.into(),
         LeaderOperation::Change { request, dry_run } => return Request::Change { request, dry_run }.into(),
     };
@@ -133,6 +136,7 @@ pub(super) fn required_protocol(operation: &LeaderOperation, user: Option<&Ident
     match operation {
         LeaderOperation::Command(request) if user.is_some() => request.command.protocol().max(TRANSACTIONS),
         LeaderOperation::Command(request) => request.command.protocol(),
+        LeaderOperation::Block(_) => BLOCKS,
         LeaderOperation::Lease(_) => TRANSACTIONS,
         LeaderOperation::Members | LeaderOperation::Change { .. } => 0,
     }

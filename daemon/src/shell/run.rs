@@ -250,7 +250,12 @@ impl Start {
             die(&format!("the first members cannot be stored: {error}"));
         }
         let cluster = membership.cluster;
-        let applier = Applier::start(self.node.state().clone(), self.done.clone(), Some(self.hub.clone()))?;
+        // In this order, watches have a write by the time it is answered.
+        let applier = Applier::start(
+            self.node.state().clone(),
+            self.done.clone(),
+            vec![self.hub.clone(), self.node.open_calls.clone()],
+        )?;
         let (mirror, mirroring) = Mirror::new(cluster, coordinator.clone());
         let mut owner = self.owner(log, recovered, applier, coordinator.clone(), mirror, cluster);
         if let Some(stopped) = self.preflight(&mut owner, &coordinator, &mut election).await {

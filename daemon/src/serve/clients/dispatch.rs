@@ -8,7 +8,7 @@ use quorumkv_protocol::extension::AnyRequest;
 use quorumkv_protocol::request::Needs;
 
 use super::{CUT_OFF, ClientConnection};
-use crate::metrics::Kind;
+use crate::metrics::{Kind, requests_in};
 use crate::node::replies::{Audit, ReplyTo, SHUTTING_DOWN, failure_of};
 use crate::node::{Arrival, Event, LeaderCall, Service, Unavailable};
 use crate::serve::forwarder::MIN_REDIRECT_TIME;
@@ -27,7 +27,7 @@ impl ClientConnection {
         let (request, forwarded_user) = self.split_user(request);
         self.clients.node.metrics.request(&request);
         if !matches!(Kind::of(&request), Kind::Scan | Kind::Lease | Kind::Other) {
-            self.clients.node.load.add_request();
+            self.clients.node.load.add_requests(requests_in(&request));
         }
         let user = match self.authorize(&request) {
             Ok(user) => user,

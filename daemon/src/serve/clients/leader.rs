@@ -1,6 +1,7 @@
 //! Validates the requests that only the leader serves, and sends them there.
 
 use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::block::Block;
 use quorumkv_protocol::client::{Failure, Response, Write};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::entry::is_key;
@@ -50,6 +51,10 @@ impl ClientConnection {
                 }
                 command => ExtensionResponse::from(command.validate().err()?).into(),
             },
+            LeaderOperation::Block(requests) if self.forwarded && Block::is_valid(requests) => return None,
+            LeaderOperation::Block(_) => {
+                failure(ErrorCode::Malformed, "only a node can send a block, of small transactions").into()
+            }
             LeaderOperation::Lease(query) => ExtensionResponse::from(query.validate().err()?).into(),
             LeaderOperation::Change { request, .. } => match request.change.new_member() {
                 Some(new) if new.address.parse::<HostPort>().is_err() => {

@@ -17,7 +17,7 @@ use crate::node::{Event, LeaderOperation, Node, Principal, not_permitted, users_
 const NO_SUCH_USER: &str = "no user has this name: ask an administrator to add it with `kvctl user add`";
 
 impl ClientConnection {
-    /// Takes a forwarded request out of its `As`. From any other connection, `As` stays, and is refused.
+    /// Takes the user out of a forwarded `As` or block. From any other connection, these stay, and are refused.
     pub(super) fn split_user(&self, request: AnyRequest) -> (AnyRequest, Option<Identity>) {
         let is_readable = request.since() <= self.version;
         match request {
@@ -25,6 +25,10 @@ impl ClientConnection {
                 if is_readable && mutant!(ClientMaySendAs => true, else self.forwarded) =>
             {
                 (request.into(), mutant!(ForwardedUserDropped => None, else Some(user)))
+            }
+            AnyRequest::Extension(ExtensionRequest::Block(mut block)) if self.forwarded => {
+                let user = block.user.take();
+                (ExtensionRequest::Block(block).into(), mutant!(ForwardedUserDropped => None, else user))
             }
             request => (request, None),
         }
@@ -108,7 +112,14 @@ impl ClientConnection {
         if is_proven || self.clients.node.settings.trusts_forwarders {
             return Ok(());
         }
-        Rights::anonymous().check(request).map(drop).map_err(not_permitted)
+        let rights = Rights::anonymous();
+        match request {
+            AnyRequest::Extension(ExtensionRequest::Block(block)) => {
+                block.requests.iter().try_for_each(|request| rights.check(&request.command).map(drop))
+            }
+            request => rights.check(request).map(drop),
+        }
+        .map_err(not_permitted)
     }
 }
 

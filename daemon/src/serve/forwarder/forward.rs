@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::client::{Failure, Response, Written};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, ExtensionResponse};
-use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::{ErrorCode, Rejection};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -146,7 +146,9 @@ impl Forward {
     /// Extra time for transmission on a slow link: one microsecond per byte.
     pub(super) fn allowance(&self) -> Duration {
         // The leader may be too busy with a large entry to answer a probe, and would get it again and again.
-        let work = if self.is_supported_by(TRANSACTIONS) { Duration::ZERO } else { LARGE_ENTRY_TIME };
+        let is_large =
+            self.call.operation.command().is_some_and(|command| command.protocol() >= LARGE_ENTRIES);
+        let work = if is_large { LARGE_ENTRY_TIME } else { Duration::ZERO };
         work + Duration::from_micros(self.call.operation.bytes() as u64)
     }
 
@@ -168,13 +170,17 @@ pub(crate) fn mark_uncertain(response: &mut AnyResponse) {
     let of_several = |last: &dyn Display| {
         format!("the request was sent to more than one leader, and the last one answered: {last}")
     };
-    match response {
+    let mark = |failure: &mut Failure| {
         // A write that is too large is so for every leader, or its rejection is in the log.
-        AnyResponse::Base(Response::Failed(failure))
-            if !matches!(failure.code, ErrorCode::OutcomeUnknown | ErrorCode::TooLarge) =>
-        {
+        if !matches!(failure.code, ErrorCode::OutcomeUnknown | ErrorCode::TooLarge) {
             failure.message = of_several(&failure.message);
             failure.code = ErrorCode::OutcomeUnknown;
+        }
+    };
+    match response {
+        AnyResponse::Base(Response::Failed(failure)) => mark(failure),
+        AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+            result.failures.iter_mut().for_each(|(_, failure)| mark(failure));
         }
         AnyResponse::Base(Response::Refused(refusal)) => {
             *response = failure(ErrorCode::OutcomeUnknown, of_several(refusal)).into();
@@ -189,9 +195,11 @@ pub(crate) fn mark_uncertain(response: &mut AnyResponse) {
 
 #[cfg(test)]
 mod tests {
+    use quorumkv_protocol::block::BlockResult;
     use quorumkv_protocol::{Certainty, LeaseId};
 
     use super::*;
+    use crate::node::replies::failure_of;
 
     fn marked(response: impl Into<AnyResponse>) -> AnyResponse {
         let mut response = response.into();
@@ -211,5 +219,15 @@ mod tests {
         assert_eq!(marked(logged.clone()), logged.into());
         let too_large = failure(ErrorCode::TooLarge, "a key has at most");
         assert_eq!(marked(too_large.clone()), too_large.into());
+    }
+
+    #[test]
+    fn no_failure_in_a_repeated_block_says_that_nothing_changed() {
+        let failures = vec![(3, failure_of(ErrorCode::DiskFull, "full"))];
+        let response = marked(ExtensionResponse::Block(BlockResult { failures }));
+        let AnyResponse::Extension(ExtensionResponse::Block(result)) = response else {
+            panic!("{response:?}")
+        };
+        assert_eq!(result.failures[0].1.code, ErrorCode::OutcomeUnknown);
     }
 }

@@ -1,5 +1,7 @@
 //! Translates events and completed tasks into inputs of the replica.
 
+use std::time::Instant;
+
 use quorumkv_node::PeerEvent;
 use quorumkv_protocol::client::{Failure, NodeRole, Response};
 use quorumkv_protocol::command::Command;
@@ -9,7 +11,7 @@ use slotmap::{DefaultKey, Key};
 
 use super::Owner;
 use crate::coordination;
-use crate::node::{Done, Event, LeaderCall, LeaderOperation};
+use crate::node::{Arrival, Done, Event, LeaderCall, LeaderOperation, ReplyTo};
 use crate::serve::Replay;
 use crate::shell::members;
 use crate::shell::pending::Waiting;
@@ -77,11 +79,25 @@ impl Owner {
         let deadline = self.timestamp(until);
         match operation {
             LeaderOperation::Command(request) => {
-                let token = self.pending.add(match &request.command {
-                    Command::Write(_) => Waiting::Write { reply, arrival },
-                    command => Waiting::Command { reply, arrival, replay: Replay::of(command, until) },
-                });
-                self.step_replica(Input::Write { token, request: Proposal { request, user }, deadline });
+                self.propose(Proposal { request, user }, until, arrival, reply)
+            }
+            LeaderOperation::Block(requests) => {
+                for (reply, request) in reply.split(requests.len()).zip(requests) {
+                    let user = user.clone();
+                    if self.prefetcher.is_resident(&request.command) {
+                        self.propose(Proposal { request, user }, until, arrival, reply);
+                    } else {
+                        // The others must not wait for the disk with it.
+                        let operation = LeaderOperation::Command(request);
+                        self.on_event(Event::Call(LeaderCall {
+                            operation,
+                            user,
+                            deadline: until,
+                            arrival,
+                            reply,
+                        }));
+                    }
+                }
             }
             LeaderOperation::Lease(query) => {
                 let token = self.pending.add(Waiting::Lease(reply));
@@ -107,6 +123,15 @@ impl Owner {
                 }
             }
         }
+    }
+
+    /// Passes a command to the replica, and remembers its client.
+    fn propose(&mut self, proposal: Proposal, deadline: Instant, arrival: Arrival, reply: ReplyTo) {
+        let token = self.pending.add(match &proposal.request.command {
+            Command::Write(_) => Waiting::Write { reply, arrival },
+            command => Waiting::Command { reply, arrival, replay: Replay::of(command, deadline) },
+        });
+        self.step_replica(Input::Write { token, request: proposal, deadline: self.timestamp(deadline) });
     }
 
     pub(super) fn on_done(&mut self, done: Done) {

@@ -2,6 +2,7 @@
 //! with its real clients are in `tests/external`.
 
 mod bad_input;
+mod blocks;
 mod cluster;
 mod failover;
 mod gateway;

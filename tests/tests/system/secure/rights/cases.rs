@@ -3,6 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_protocol::access::{AccessChange, Edit, Identity, Record, Role, RowKey, UserRequest};
+use quorumkv_protocol::block::Block;
 use quorumkv_protocol::client::{Consistency, Request, Response, Write};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::export::{ExportCursor, ExportRequest};
@@ -233,7 +234,16 @@ pub(super) async fn a_client_is_no_forwarder(cluster: &Cluster, i: usize) -> Res
     let request = UserRequest::Write(write_request(Write::Delete { key: "a".into() }));
     let mut admin = Connection::of(cluster, i, "admin").await?;
     ensure!(!admin.may(ExtensionRequest::As { user, request }).await?, "a client names a user");
+    ensure!(!admin.may(block(None, transaction([put_step("a")]))).await?, "a client sends a block");
     Ok(())
+}
+
+fn put_step(key: &'static str) -> Step {
+    Step::Put { key: key.into(), value: "v".into(), lease: None }
+}
+
+fn block(user: Option<Identity>, command: Command) -> ExtensionRequest {
+    ExtensionRequest::Block(Block { user, requests: vec![command_request(command)] })
 }
 
 /// Whoever may change rows cannot become a name of `--admins`, which no change could revoke.
@@ -270,6 +280,17 @@ pub(super) async fn strangers_keep_their_rights_but_change_no_users(
     let user = Identity { name: "rooted".into(), created: Version::ZERO };
     let named = ExtensionRequest::As { user, request: UserRequest::Command(command_request(change())) };
     ensure!(!forwarder.may(named).await?, "an unproven forwarder gains the rights of a user");
+
+    ensure!(!forwarder.may(block(None, change())).await?, "an unproven forwarder changes users in a block");
+    let mut failures = async |user| match forwarder.ask(block(user, transaction([put_step("open")]))).await? {
+        AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+            Ok(Vec::from_iter(result.failures.iter().map(|(index, failure)| (*index, failure.code))))
+        }
+        response => bail!("a block got {response:?}"),
+    };
+    ensure!(failures(None).await?.is_empty());
+    let known = Identity { name: "known".into(), created: Version::ZERO };
+    ensure!(failures(Some(known)).await? == [(0, ErrorCode::NotPermitted)], "a block's user is not checked");
     Ok(())
 }
 
