@@ -367,6 +367,7 @@ impl Start {
             heartbeat: self.config.heartbeat,
             failover: self.config.failover_timeout,
             age_probe: Some(self.config.heartbeat),
+            caches_only_as_leader: true,
             ..Settings::default()
         };
         let warm_leases = WarmLeases::default();

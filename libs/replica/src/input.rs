@@ -244,6 +244,9 @@ pub struct Settings {
     pub backlog_bytes: usize,
     /// Bytes of applied entries that stay in memory for replicas that lag a little.
     pub cache_bytes: usize,
+    /// Whether they stay only at the leader. The others then free an entry while it is still in the processor's cache,
+    /// and read it from the disk if a replica lacks it after a takeover.
+    pub caches_only_as_leader: bool,
     /// Reads that may be in flight, and as many barriers. Beyond it, they are refused as overload.
     pub reads: usize,
     /// The interval between rounds of the consistency check. After a full pass, the pause is ten times as
@@ -284,6 +287,7 @@ impl Default for Settings {
             window_bytes: 16 << 20,
             backlog_bytes: 128 << 20,
             cache_bytes: 2 << 20,
+            caches_only_as_leader: false,
             reads: 65_536,
             compare: Duration::from_secs(2),
             compare_bytes: 4 << 20,

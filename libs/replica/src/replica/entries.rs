@@ -152,6 +152,8 @@ impl<M: Machine> Replica<M> {
             self.core.machine.applied(version);
             self.follower.refresh(version);
         }
-        self.core.log.release(self.core.applied, self.core.settings.cache_bytes);
+        let settings = &self.core.settings;
+        let has_cache = !settings.caches_only_as_leader || matches!(self.role, Role::Leader(_));
+        self.core.log.release(self.core.applied, if has_cache { settings.cache_bytes } else { 0 });
     }
 }
