@@ -150,7 +150,10 @@ impl NodeStore {
             Ok(Done { version, outcome: Outcome::Executed { path, deleted } }) => {
                 return Ok(result_of(version, path, deleted));
             }
-            Ok(Done { outcome: Outcome::Rejected(reason), .. }) => Box::new(Ok(reason.into())),
+            Ok(Done { outcome: Outcome::Rejected(reason), .. }) => {
+                self.node.metrics.rejected(reason);
+                Box::new(Ok(reason.into()))
+            }
             Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
             Err(failure) => Box::new(Err(*failure)),
         };

@@ -7,8 +7,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use quorumkv_protocol::Rejection;
 use quorumkv_protocol::access::AccessTable;
-use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::history::ClusterSettings;
 
 use super::{Metrics, add, add_bytes};
@@ -53,15 +53,14 @@ impl Features {
             ),
         }
     }
-
-    pub(super) fn answered(&self, response: &ExtensionResponse) {
-        if let ExtensionResponse::Rejected { reason, .. } = response {
-            self.rejections.get_or_create(&Reason { reason: reason.name() }).inc();
-        }
-    }
 }
 
 impl Metrics {
+    /// A request was rejected.
+    pub(crate) fn rejected(&self, reason: Rejection) {
+        self.features.rejections.get_or_create(&Reason { reason: reason.name() }).inc();
+    }
+
     /// The settings of the applied state.
     pub(crate) fn settings(&self, settings: ClusterSettings) {
         self.features.history_enabled.set(settings.history.is_some().into());

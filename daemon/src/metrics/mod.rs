@@ -20,8 +20,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
+use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{DamagedPart, NodeRole, Response};
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
+use quorumkv_protocol::extension::{AnyRequest, AnyResponse, ExtensionResponse};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{Notice, Status};
 
@@ -244,12 +245,16 @@ impl Metrics {
     /// A request is answered at `now`.
     pub(crate) fn answered(&self, received: Received, now: Instant, response: &AnyResponse) {
         self.responses.add(received, now);
+        let failed = |code: ErrorCode| {
+            self.failures.get_or_create(&Code { code: code.name() }).inc();
+        };
         match response {
-            AnyResponse::Base(Response::Failed(failure)) => {
-                self.failures.get_or_create(&Code { code: failure.code.name() }).inc();
+            AnyResponse::Base(Response::Failed(failure)) => failed(failure.code),
+            AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+                result.failures.iter().for_each(|(_, failure)| failed(failure.code));
             }
-            AnyResponse::Base(_) => {}
-            AnyResponse::Extension(response) => self.features.answered(response),
+            AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. }) => self.rejected(*reason),
+            AnyResponse::Base(_) | AnyResponse::Extension(_) => {}
         }
     }
 
