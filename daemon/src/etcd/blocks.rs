@@ -1,6 +1,6 @@
 //! Sends small transactions to the leader in blocks (docs/design/writes.md#blocks).
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorumkv_protocol::access::Identity;
 use quorumkv_protocol::block::MAX_BLOCK_REQUESTS;
@@ -9,17 +9,20 @@ use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::transaction::Transaction;
 use quorumkv_protocol::{ErrorCode, Rejection};
 use quorumkv_replica::Proposal;
-use tokio::time::sleep_until;
+use tokio::time::timeout_at;
 
 use super::batcher::BatchHandler;
-use super::leader::LeaderClient;
-use crate::node::LeaderOperation;
+use super::leader::{Attempt, LeaderClient};
 use crate::node::replies::failure_of;
+use crate::node::{LeaderOperation, OpenCalls};
 
 /// A block with so many bytes of keys and values takes no more requests.
 const FULL_BYTES: usize = 256 << 10;
 
-/// Makes one attempt at each block. It fails the [open calls](crate::node::OpenCalls) that no applied entry answers.
+/// How long after its deadline a block waits for a response, which may say that nothing was written.
+const RESPONSE_GRACE: Duration = Duration::from_millis(50);
+
+/// Makes one attempt at each block. It fails the [`OpenCalls`] that no applied entry answers.
 pub(super) struct BlockSender(pub(super) LeaderClient);
 
 #[derive(Default)]
@@ -45,18 +48,30 @@ impl BatchHandler for BlockSender {
     }
 
     async fn serve(&self, block: OpenBlock, deadline: Instant) {
-        let calls = &self.0.node.open_calls;
         let sequences: Vec<u64> = block.requests.iter().map(|call| call.request.sequence).collect();
-        let failure = match self.0.send(LeaderOperation::Block(block.requests), block.user, deadline).await {
+        let attempt = self.0.send(LeaderOperation::Block(block.requests), block.user, deadline);
+        fail_unanswered(&self.0.node.open_calls, &sequences, attempt, deadline).await;
+    }
+}
+
+/// Fails the calls of a block as soon as its attempt shows that no entry will answer them, and at the latest just after
+/// the deadline. It is usually dropped before that, when entries have answered all of them.
+async fn fail_unanswered(
+    calls: &OpenCalls,
+    sequences: &[u64],
+    attempt: impl Future<Output = Attempt>,
+    deadline: Instant,
+) {
+    let refusal = async {
+        match attempt.await {
             Ok(ExtensionResponse::Block(result)) => {
                 for (index, failure) in &result.failures {
                     if let Some(&sequence) = sequences.get(usize::from(*index)) {
                         calls.fail(sequence, failure);
                     }
                 }
-                // The task is aborted long before this ends, unless the node has stopped applying entries.
-                sleep_until(deadline.into()).await;
-                failure_of(ErrorCode::OutcomeUnknown, "this node has not applied the write in time")
+                // The others are committed, and wait until this node applies them.
+                std::future::pending().await
             }
             // The leader is of an older release, and takes the requests one by one.
             Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) => {
@@ -64,15 +79,20 @@ impl BatchHandler for BlockSender {
             }
             Ok(_) => failure_of(ErrorCode::OutcomeUnknown, "the leader's response is not that of a block"),
             Err(failure) => failure,
-        };
-        for sequence in sequences {
-            calls.fail(sequence, &failure);
         }
+    };
+    // An owner whose disk is stalled reads no requests, so an attempt may outlast its deadline.
+    let failure = timeout_at((deadline + RESPONSE_GRACE).into(), refusal).await.unwrap_or_else(|_| {
+        failure_of(ErrorCode::OutcomeUnknown, "this node has not applied the write in time")
+    });
+    for &sequence in sequences {
+        calls.fail(sequence, &failure);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorumkv_protocol::block::BlockResult;
     use quorumkv_protocol::command::Command;
     use quorumkv_protocol::transaction::Step;
     use quorumkv_protocol::{ClientId, RequestId, Version};
@@ -111,5 +131,25 @@ mod tests {
             block.requests.len()
         };
         assert_eq!([1, FULL_BYTES / 8].map(filled), [MAX_BLOCK_REQUESTS, 8]);
+    }
+
+    /// The failures of the two calls of a block whose entries are never applied.
+    async fn failures(attempt: impl Future<Output = Attempt>) -> [ErrorCode; 2] {
+        let calls = OpenCalls::new(ClientId::new(1));
+        let (first, second) = (calls.begin(), calls.begin());
+        fail_unanswered(&calls, &[first.id().sequence, second.id().sequence], attempt, Instant::now()).await;
+        [first.answer().await, second.answer().await].map(|answer| answer.expect_err("no entry").code)
+    }
+
+    #[tokio::test]
+    async fn every_call_ends_whether_the_leader_refuses_commits_or_never_answers() {
+        use ErrorCode::{DiskFull, NoQuorum, OutcomeUnknown};
+        let result = BlockResult { failures: vec![(1, failure_of(DiskFull, ""))] };
+        assert_eq!(
+            failures(async { Ok(ExtensionResponse::Block(result)) }).await,
+            [OutcomeUnknown, DiskFull]
+        );
+        assert_eq!(failures(async { Err(failure_of(NoQuorum, "")) }).await, [NoQuorum; 2]);
+        assert_eq!(failures(std::future::pending()).await, [OutcomeUnknown; 2]);
     }
 }

@@ -193,7 +193,7 @@ impl LeaderClient {
         }
     }
 
-    /// One attempt. The replica and the forwarder answer by the deadline, so this needs no timer.
+    /// One attempt. The replica and the forwarder answer by the deadline, unless this node is stalled.
     pub(super) async fn send(
         &self,
         operation: LeaderOperation,

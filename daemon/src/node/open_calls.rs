@@ -46,7 +46,7 @@ pub(crate) struct Ticket<'a> {
 }
 
 impl OpenCalls {
-    pub(super) const fn new(client: ClientId) -> Self {
+    pub(crate) const fn new(client: ClientId) -> Self {
         Self { client, slots: Mutex::new(Slots { floor: 1, slots: VecDeque::new() }) }
     }
 

@@ -189,7 +189,7 @@ impl Batch {
             let position = (self.settings.history.is_some() && format::is_tracked(key)).then_some(position);
             let record = match effect {
                 Effect::Put { value, meta, .. } => {
-                    // The history keeps every value until the batch is moved, so sharing retains little else.
+                    // The history keeps every value until the batch is moved, so the blocks at most double its memory.
                     let is_shared = position.is_some() && value.len() < SMALL_BUFFERED_BYTES;
                     Some(
                         Record::new(id, if is_shared { value.clone() } else { owned(value) })
