@@ -12,7 +12,7 @@ use quorumkv_replica::Proposal;
 use tokio::time::timeout_at;
 
 use super::batcher::BatchHandler;
-use super::leader::{Attempt, LeaderClient};
+use super::leader_client::{Attempt, LeaderClient};
 use crate::node::replies::failure_of;
 use crate::node::{LeaderOperation, OpenCalls};
 

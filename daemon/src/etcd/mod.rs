@@ -5,19 +5,19 @@
 //! |---|---|
 //! | `store`, `view` | keys and leases |
 //! | `batcher`, `blocks`, `quorum` | calls that arrive together; their writes; their read barrier |
-//! | `leader` | requests that travel alone, and retries |
+//! | `leader_client` | request ids, sending to the leader, retries |
 //! | `events`, `horizon` | watches; when idle ones are told of progress |
 //! | `cluster` | members and status |
-//! | `admission`, `accounts` | TLS; users and rights |
+//! | `handshake`, `accounts` | TLS; users and rights |
 
 mod accounts;
-mod admission;
 mod batcher;
 mod blocks;
 mod cluster;
 mod events;
+mod handshake;
 mod horizon;
-mod leader;
+mod leader_client;
 mod quorum;
 mod store;
 mod view;
@@ -147,11 +147,11 @@ impl Port {
         let mut evicted = Box::pin(eviction.evicted());
         let accepted = tokio::select! {
             biased;
-            accepted = admission::accept(node, stream, address) => accepted,
+            accepted = handshake::accept(node, stream, address) => accepted,
             () = &mut evicted => None,
         };
         let Some((stream, peer)) = accepted else { return };
-        let mut overstayed = pin!(admission::overstayed(node, &peer, stream.is_tls(), evicted));
+        let mut overstayed = pin!(handshake::overstayed(node, &peer, stream.is_tls(), evicted));
         let (awaited, go_away) = (node.forwarded.token(), CancellationToken::new());
         let mut served = pin!(self.server.serve_connection(stream, Arc::clone(&peer), &go_away));
         tokio::select! {

@@ -7,7 +7,7 @@ use quorumkv_etcd::status::Status;
 use tokio::time::sleep;
 
 use super::batcher::BatchHandler;
-use super::leader::Backoff;
+use super::leader_client::Backoff;
 use crate::node::Node;
 use crate::watch::Hub;
 

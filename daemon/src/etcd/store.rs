@@ -24,7 +24,7 @@ use tokio::time::timeout_at;
 
 use super::batcher::Batcher;
 use super::blocks::BlockSender;
-use super::leader::LeaderClient;
+use super::leader_client::LeaderClient;
 use super::quorum::{OUTAGE_TIMEOUT, Quorum};
 use super::view::{NodeView, check_reached, checked, revision_at};
 use crate::node::{Lane, Node};
