@@ -55,7 +55,7 @@ impl BatchHandler for BlockSender {
 }
 
 /// Fails the calls of a block as soon as its attempt shows that no entry will answer them, and at the latest just after
-/// the deadline. It is usually dropped before that, when entries have answered all of them.
+/// the deadline. This future is usually dropped before that, when entries have answered all of them.
 async fn fail_unanswered(
     calls: &OpenCalls,
     sequences: &[u64],

@@ -149,7 +149,7 @@ impl LeaderClient {
                 {
                     return Err(Status::OUTCOME_UNKNOWN);
                 }
-                // Any other is in the log, so it is the result of all attempts.
+                // Any other rejection is in the log, so it is the result of all attempts.
                 Ok(ExtensionResponse::Rejected { reason, .. }) => return Ok(Err(reason)),
                 Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
                 // This node lags. No attempt was logged, so the request is still new.

@@ -20,7 +20,7 @@ pub(crate) struct PartReply {
 
 #[derive(Debug)]
 struct BlockReply {
-    /// If a part is dropped without a response, so is this: a result would claim that the part is committed.
+    /// Dropped unanswered if a part is, because a result would claim that the part is committed.
     reply: Option<ReplyTo>,
     unanswered: usize,
     result: BlockResult,

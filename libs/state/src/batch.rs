@@ -25,7 +25,7 @@ use crate::store::is_key;
 /// The approximate memory of a key, a change or a lease, besides its own bytes.
 const OVERHEAD_BYTES: usize = 128;
 
-/// A buffered value below this size may be a slice of the block in which its entry came. It is [detached] when it
+/// A buffered value below this size may be a slice of the frame in which its entry came. It is [detached] when it
 /// leaves the buffer. A longer one is copied into the buffer, which shares it with the row cache and with readers.
 const SMALL_BUFFERED_BYTES: usize = 1 << 10;
 
@@ -189,7 +189,7 @@ impl Batch {
             let position = (self.settings.history.is_some() && format::is_tracked(key)).then_some(position);
             let record = match effect {
                 Effect::Put { value, meta, .. } => {
-                    // The history keeps every value until the batch is moved, so the blocks at most double its memory.
+                    // The history keeps every value until the batch is moved, so the frames at most double its memory.
                     let is_shared = position.is_some() && value.len() < SMALL_BUFFERED_BYTES;
                     Some(
                         Record::new(id, if is_shared { value.clone() } else { owned(value) })

@@ -1,4 +1,4 @@
-//! Which values share the memory of their entries. A slice keeps its whole block allocated.
+//! Which values share the memory of their entries. A slice keeps its whole frame allocated.
 
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::Control;
@@ -10,9 +10,9 @@ use super::*;
 /// Applies a put in memory, and returns a handle to the memory of its entry.
 fn gather_put(state: &State, value: Bytes) -> Bytes {
     let entry = entry_of(state.applied().version.get() + 1, vec![put("key", value)], Vec::new());
-    let block = entry.body.bytes().clone();
+    let frame = entry.body.bytes().clone();
     let _ = state.gather(&[entry]);
-    block
+    frame
 }
 
 #[test]
@@ -27,12 +27,12 @@ fn only_the_write_buffer_retains_an_entry_and_only_for_the_history() {
     assert!(gather_put(&state, noise(2000)).is_unique(), "the row cache shares a long value");
 
     let value = noise(100);
-    let block = gather_put(&state, value.clone());
-    assert!(!block.is_unique(), "a short value is not copied");
+    let frame = gather_put(&state, value.clone());
+    assert!(!frame.is_unique(), "a short value is not copied");
     let read =
         [state.get(b"key"), state.reader().get(b"key")].map(|record| record.expect("get").expect("a record"));
     state.persist().expect("persist");
-    assert!(block.is_unique(), "a reader or the row cache retains the entry");
+    assert!(frame.is_unique(), "a reader or the row cache retains the entry");
     let cached = state.get(b"key").expect("get").expect("a record");
     assert_eq!((&cached.value, &read), (&value, &[cached.clone(), cached.clone()]));
 }
