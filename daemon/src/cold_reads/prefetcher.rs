@@ -143,7 +143,7 @@ impl Missing {
     fn add(&mut self, lookup: Lookup, state: &State) {
         match lookup {
             Lookup::Key(key, need) if *self == Self::Nothing && !state.is_resident(key, need) => {
-                *self = Self::Keys
+                *self = Self::Keys;
             }
             // Which blocks are cached is not known.
             Lookup::Scan(_) if !state.fits_cache() => *self = Self::Ranges,

@@ -1,5 +1,7 @@
 //! What a block may hold.
 
+use std::fmt::Display;
+
 use bytes::BytesMut;
 use quorumkv_protocol::block::{Block, MAX_BLOCK_REQUESTS};
 use quorumkv_protocol::command::{Command, CommandRequest};
@@ -9,7 +11,7 @@ use quorumkv_protocol::{Version, frame};
 
 use crate::samples::block::request;
 
-fn put(key: impl ToString, bytes: usize) -> Step {
+fn put(key: impl Display, bytes: usize) -> Step {
     Step::Put { key: key.to_string().into(), value: vec![0; bytes].into(), lease: None }
 }
 

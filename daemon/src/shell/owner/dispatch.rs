@@ -79,7 +79,7 @@ impl Owner {
         let deadline = self.timestamp(until);
         match operation {
             LeaderOperation::Command(request) => {
-                self.propose(Proposal { request, user }, until, arrival, reply)
+                self.propose(Proposal { request, user }, until, arrival, reply);
             }
             LeaderOperation::Block(requests) => {
                 for (reply, request) in reply.split(requests.len()).zip(requests) {
