@@ -74,7 +74,7 @@ mod progress;
 mod read;
 mod recipes;
 mod route;
-// For kvd, which gives request ids to the writes of etcd's clients.
+// For kvd, which gives request ids to the writes of its console.
 #[doc(hidden)]
 pub mod sequences;
 mod shared;
