@@ -21,7 +21,7 @@ pub const MAGIC: [u8; 4] = *b"QKV\x01";
 /// | 2 | later builds of 0.1.0 | an [empty frame](crate::frame::AT_WORK) as a keepalive for clients; [snapshots](crate::client::Request::ScanSnapshot) that a node keeps for a client |
 /// | 3 | 0.2.0 | [extensions](crate::extension): scans and counts without values |
 /// | 4 | 0.2.0 | [transactions](crate::transaction), [ranges](crate::range), [history](crate::history), [watches](crate::watch) and [leases](crate::lease), and the [log entries](crate::mutation) for them; [logins](crate::login) |
-/// | 5 | later builds of 0.2.0 | [large transactions](crate::command::Command::LargeTransaction) and values, and the entries and frames for them; [blocks](crate::block); the [times of versions](crate::history::CommitTime) |
+/// | 5 | 0.3.0 | [large transactions](crate::command::Command::LargeTransaction) and values, and the entries and frames for them; [blocks](crate::block); the [times of versions](crate::history::CommitTime) |
 ///
 /// Versions 2 and 3 add messages for clients only. A leader of kvd logs an entry of version 4 or 5 only after every
 /// member has offered that version (docs/design/upgrades.md).
