@@ -193,19 +193,29 @@ impl Candidate {
     }
 
     pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>) {
-        let resend = core.settings.resend;
-        let configuration = core.configurations.latest();
-        let needed = needed(core);
-        let heard = configuration.count(|voter| self.grants.contains_key(&voter));
-        let allowance = core.syncs.candidate_allowance(core.now, core.settings.sync_stall);
-        if heard < needed && core.now.since(self.warned) >= core.settings.quorum_silence + allowance {
+        if let Some(degraded) = self.degradation(core) {
             self.warned = core.now;
-            core.out.notice(Notice::Degraded(Degraded::NoQuorum { heard, needed }));
+            core.out.notice(Notice::Degraded(degraded));
         }
-        if self.requested.is_some_and(|requested| core.now.since(requested) >= resend) {
+        if self.requested.is_some_and(|requested| core.now.since(requested) >= core.settings.resend) {
             self.request_promises(core);
         }
         self.send_keepalives(core);
+    }
+
+    /// Why this candidate should give up. No voter deposes it as long as its keepalives arrive.
+    fn degradation<M: Machine>(&self, core: &Core<M>) -> Option<Degraded> {
+        let (settings, waited) = (&core.settings, core.now.since(self.warned));
+        let needed = needed(core);
+        let heard = core.configurations.latest().count(|voter| self.grants.contains_key(&voter));
+        if heard < needed {
+            let allowance = core.syncs.candidate_allowance(core.now, settings.sync_stall);
+            return (waited >= settings.quorum_silence + allowance)
+                .then_some(Degraded::NoQuorum { heard, needed });
+        }
+        let stalled = core.syncs.waiting(core.now);
+        let limit = settings.sync_stall + core.syncs.stall_allowance(None);
+        (stalled.min(waited) >= limit).then_some(Degraded::LogStalled(stalled))
     }
 
     /// Repeats the request to the voters that have promised, at the heartbeat interval. Catching up may take
