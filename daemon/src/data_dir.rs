@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `LOCK` | locked while a daemon runs |
 //! | `node.json` | identity of the node, and the cluster once it belongs to one |
-//! | `log/` | the write-ahead log, in `starts` how often it was opened, and in `addresses` the last known addresses of names |
+//! | `log/` | the write-ahead log, in `starts` how often it was opened, in `member-since` a version at which the node was a member, and in `addresses` the last known addresses of names |
 //! | `state/` | the applied state |
 //! | `removed` | exists if the node was removed from its cluster, and the directory is no longer needed |
 //! | `damaged-1`, … | earlier data, set aside because a part of it was lost |
@@ -132,6 +132,11 @@ impl DataDir {
     #[must_use]
     pub fn starts(&self) -> PathBuf {
         self.log().join("starts")
+    }
+
+    /// The file that says since when this node has been a member. It goes with the log, as the identity does.
+    pub(crate) fn member_since(&self) -> PathBuf {
+        self.log().join("member-since")
     }
 
     /// Whether the node is known to have promised more than this directory says.

@@ -29,6 +29,8 @@ pub(crate) enum Event {
     /// This node is not a member. These are the members, according to the leader. The one that will restore
     /// this node must be reachable.
     KnownMembers(Vec<Member>),
+    /// This node has been a member, and the leader has committed this later configuration without it.
+    Removed(EntryId),
     /// This node leads, and proposes a membership change of its own, such as its new address.
     Change(ChangeRequest),
     /// This node leads, and should make this voter the first in the election.

@@ -270,7 +270,9 @@ impl Election {
     /// successor and this node does not lead.
     pub(super) fn on_resigned(&mut self, is_done: bool, status: &Status) {
         self.resigning = false;
-        if !is_done && (status.role != NodeRole::Leader || self.is_leaving()) {
+        // A node that stops withdraws its znode.
+        let blocks = !is_done && !self.node.stopping.is_cancelled();
+        if blocks && (status.role != NodeRole::Leader || self.is_leaving()) {
             self.resign();
         }
     }

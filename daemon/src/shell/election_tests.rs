@@ -89,6 +89,10 @@ async fn a_node_that_lost_its_place_or_leads_again_does_not_repeat_its_resignati
     seat.election.is_lowest = false;
     seat.election.on_resigned(false, &status(NodeRole::Follower));
     assert!(!seat.election.resigning, "there is no place to give up");
+    seat.election.is_lowest = true;
+    seat.election.node.stopping.cancel();
+    seat.election.on_resigned(false, &status(NodeRole::Follower));
+    assert!(!seat.election.resigning, "it withdraws instead");
 }
 
 #[tokio::test]

@@ -18,6 +18,7 @@ mod open;
 mod owner;
 mod pending;
 mod rejoin;
+mod removal;
 mod rollback_detection;
 mod run;
 mod takeover;

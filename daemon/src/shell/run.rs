@@ -36,6 +36,7 @@ use super::open::{Opened, open};
 use super::owner::{LongSteps, Owner, Sources, Stopped};
 use super::pending::Pending;
 use super::rejoin;
+use super::removal;
 use super::rollback_detection::{self, DirectoryCheck, StartCounter};
 use super::takeover::Stopwatch;
 use crate::apply::{Applier, LogWriter, SnapshotServer, StateHandle};
@@ -250,6 +251,7 @@ impl Start {
         self.register(&coordinator, membership, is_member, mirroring);
         let claimed = Arc::default();
         self.until_closing(rejoin::run(Arc::clone(&self.node), cluster, coordinator, Arc::clone(&claimed)));
+        self.until_closing(removal::watch(Arc::clone(&self.node), cluster, self.data_dir.member_since()));
         let address = self.node.address.clone();
         let outdated_signal = self.outdated_signal.clone();
         let Stopped { log, applier, removed } = owner.run(Sources { peers, events, done, election }).await;
@@ -259,7 +261,7 @@ impl Start {
         if removed.is_some()
             && let Err(error) = self.data_dir.mark_removed()
         {
-            tracing::warn!("the next start will not know that this node was removed: {error}");
+            tracing::warn!("the next start has to ask the cluster whether this node was removed: {error}");
         }
         self.end(log, Some(applier)).await?;
         if removed.is_some() {

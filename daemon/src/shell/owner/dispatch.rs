@@ -47,6 +47,7 @@ impl Owner {
                 self.known_members = members;
                 return self.reconfigured();
             }
+            Event::Removed(since) => return self.on_removed(since),
             Event::Nominate(target) => return self.nominate(target),
             Event::Drain { undo } => return self.election.drain(!undo),
             Event::StateDamaged { database, what } => return self.state_damaged(database, &what),

@@ -7,7 +7,7 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::{Effects, Input, LogPurpose, LogRead, Notice, Outgoing, Status, Task};
 
 use super::Owner;
@@ -82,12 +82,17 @@ impl Owner {
                     self.mirror.show(self.replica.committed_configuration());
                 }
             }
-            Notice::Removed { since } => {
-                self.removed = Some(*since);
-                self.node.stopping.cancel();
-            }
+            Notice::Removed { since } => self.on_removed(*since),
             _ => {}
         }
+    }
+
+    /// Stops this node for good, because the configuration `since` excludes it.
+    pub(super) fn on_removed(&mut self, since: EntryId) {
+        if self.removed.replace(since).is_none() {
+            tracing::warn!(entry = %since, "was removed from the cluster");
+        }
+        self.node.stopping.cancel();
     }
 
     /// Updates the links and the shared state after a configuration was appended or committed.

@@ -75,7 +75,7 @@ impl Owner {
             Notice::Undecided { version, .. } => {
                 tracing::error!(%version, "the replicas' states differ, and no majority agrees");
             }
-            Notice::Degraded(_) => {}
+            Notice::Degraded(_) | Notice::Removed { .. } => {}
             Notice::Depose { epoch } => tracing::debug!(%epoch, "a majority cannot reach the leader"),
             Notice::NotAVoter => tracing::warn!("elected, but not a voter; declining leadership"),
             Notice::SampleVoid { configuration } => {
@@ -85,7 +85,6 @@ impl Owner {
                 tracing::info!(entry = %id, "the members are now {}", describe(self.replica.configuration()));
             }
             Notice::ConfigurationCommitted { id } => tracing::info!(entry = %id, "configuration committed"),
-            Notice::Removed { since } => tracing::warn!(entry = %since, "was removed from the cluster"),
             Notice::Diverged { node, from } => {
                 tracing::info!(replica = name(*node), %from, "follower log diverged; repairing");
             }

@@ -36,6 +36,22 @@ async fn a_cluster_elects_leaders_at_every_size_from_one_to_three_and_back() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_removed_node_that_could_not_record_its_removal_learns_of_it_again() -> Result<()> {
+    let cluster = Cluster::builder().start_with_peers().await?;
+    let removed = cluster.leader().await?;
+    let is_recorded = async || fs::metadata(cluster.data_dir(removed).join("log/member-since"));
+    wait_until(WAIT_TIMEOUT, "it has recorded its membership", is_recorded).await?;
+    member(&cluster, &["remove", cluster.endpoint(removed)]).await?;
+    ensure!(cluster.wait_ended(removed).await?.code() == Some(3));
+
+    let marker = cluster.data_dir(removed).join("removed");
+    fs::remove_file(&marker)?;
+    cluster.start_node(removed)?;
+    ensure!(cluster.wait_ended(removed).await?.code() == Some(3) && marker.exists());
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_lost_disk_is_replaced_and_a_lost_quorum_recovered() -> Result<()> {
     let cluster = Cluster::builder().start_with_peers().await?;
     cluster.client().put("key", "value").await?;
