@@ -26,7 +26,7 @@ pub struct ClientUrl {
 
 impl ClientUrl {
     /// Parses the name of a znode. Only the canonical spelling counts, since znodes are deleted by it.
-    fn parse(name: &str) -> Option<Self> {
+    pub(super) fn parse(name: &str) -> Option<Self> {
         let (node, url) = name.split_once('_')?;
         let url = percent_decode_str(url).decode_utf8().ok()?.into_owned();
         Some(Self { node: parse_id(node)?, url }).filter(|parsed| parsed.to_string() == name)

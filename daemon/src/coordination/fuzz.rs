@@ -3,6 +3,7 @@
 use quorumkv_fuzzing::{Case, fuzz, texts};
 
 use super::candidates::Candidate;
+use super::client_urls::ClientUrl;
 use super::epochs::parse_epoch;
 use super::registry::parse_id;
 
@@ -19,14 +20,28 @@ fn epoch_node() {
     });
 }
 
+/// A node's id has one spelling, alone or before its URL, and any URL survives as the name of one znode.
 #[test]
 fn member_name() {
-    let samples = texts(&["00000000000000ff", "ffffffffffffffff", "0123456789abcdef"]);
+    let samples = texts(&[
+        "00000000000000ff",
+        "ffffffffffffffff",
+        "0123456789abcdef",
+        "00000000000000ff_http:%2F%2F10.0.0.1:2379",
+        "ffffffffffffffff_https:%2F%2F%C3%BC%5Fb:1%2F%2541",
+    ]);
     fuzz!(samples, |case: &mut Case| {
         let Ok(name) = std::str::from_utf8(&case.bytes) else { return };
         if let Some(id) = parse_id(name) {
             assert_eq!(format!("{id:016x}"), name);
         }
+        if let Some(parsed) = ClientUrl::parse(name) {
+            assert_eq!(parsed.to_string(), name);
+        }
+        let registered = ClientUrl { node: u64::MAX >> case.flavour, url: name.to_owned() };
+        let znode = registered.to_string();
+        assert!(znode.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/'), "{znode:?}");
+        assert_eq!(ClientUrl::parse(&znode), Some(registered));
     });
 }
 

@@ -2,11 +2,13 @@
 
 use std::fmt::Debug;
 use std::fs;
+use std::path::Path;
 
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 use quorumkv_protocol::frame;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::peer::SnapshotPosition;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,7 +18,7 @@ use crate::core::log::{Change, CommittedOffset, PartitionBatch, PartitionId};
 use crate::core::state::State;
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::records;
-use crate::storage::{SegmentMeta, Store, file_name};
+use crate::storage::{SegmentMeta, Store, file_name, transfer};
 use crate::wire::batch::single;
 use crate::wire::batch::{Batch, HEADER_BYTES, with_base_offset, with_records};
 use crate::wire::codec::Uuid;
@@ -151,6 +153,67 @@ fn scan_cursor() {
             assert_eq!(cursor.to_string().parse().ok(), Some(cursor));
         }
     });
+}
+
+/// A peer gets the bytes that its cursor names, and the cursor of the next file that has any. Only a cursor
+/// outside the files is refused.
+#[test]
+fn transfer_cursor() {
+    let root = tempfile::tempdir().expect("a directory");
+    let mut state = State::new(Configuration::UNKNOWN);
+    state.apply(&topic());
+    let snapshot = state.applied;
+    let (store, contents) = transfer_source(root.path(), state);
+    let cursor = |file: u32, at: u64| [&file.to_be_bytes()[..], &at.to_be_bytes()[..]].concat();
+    fuzz!(vec![cursor(0, 9), cursor(1, 0), cursor(3, 20)], |case: &mut Case| {
+        let resume = SnapshotPosition { snapshot, cursor: Bytes::copy_from_slice(&case.bytes) };
+        let read = transfer::read_chunk(root.path(), &store, Some(&resume));
+        let (file, at, echoed) = match case.bytes.len() {
+            1..12 => {
+                assert!(read.is_err(), "a truncated cursor is accepted");
+                return;
+            }
+            12 => {
+                let file = u32::from_be_bytes(case.bytes[..4].try_into().expect("four bytes"));
+                let at = u64::from_be_bytes(case.bytes[4..].try_into().expect("eight bytes"));
+                (file, usize::try_from(at).unwrap_or(usize::MAX), resume.cursor)
+            }
+            // This checkpoint has no tag, so a cursor with one restarts the transfer.
+            _ => (0, 0, Bytes::new()),
+        };
+        let rest = contents.get(file as usize).and_then(|content| content.get(at..));
+        let Ok(Some(chunk)) = read else {
+            assert!(rest.is_none(), "byte {at} of file {file} is refused");
+            return;
+        };
+        assert_eq!(chunk.position.cursor, echoed);
+        assert_eq!(&chunk.data[..], rest.unwrap_or_default());
+        let next = (0_u32..).zip(&contents).find(|(next, content)| *next > file && !content.is_empty());
+        assert_eq!(chunk.next, next.map(|(next, _)| Bytes::from(cursor(next, 0))));
+    });
+}
+
+/// Writes a checkpoint with three segments, of which the second is empty. Returns the store, and the contents
+/// of the files in the order of a transfer.
+fn transfer_source(data_dir: &Path, state: State) -> (Store, Vec<Vec<u8>>) {
+    let root = data_dir.join("records");
+    let batch = |base: i64| with_base_offset(&single(b"k", b"v", base), base, 1).to_vec();
+    let mut contents = vec![batch(0), Vec::new(), batch(2)];
+    let mut segments = Vec::new();
+    for (base, content) in (0_i64..).zip(&contents) {
+        let meta = SegmentMeta { base, bytes: content.len() as u64, newest_ms: base, rewritten: None };
+        let path = root.join(file_name(ID, &meta));
+        fs::create_dir_all(path.parent().expect("a folder")).expect("it is made");
+        fs::write(path, content).expect("it is written");
+        segments.push(meta);
+    }
+    let files = vec![(ID, segments)];
+    let store = Store::open(&root, &state, files.clone()).expect("it opens");
+    let body = encoded(&Checkpoint { state, files });
+    let whole = [&b"qkvqueue\x01"[..], &body, &crc32c::crc32c(&body).to_be_bytes()].concat();
+    fs::write(data_dir.join("checkpoint"), &whole).expect("it is written");
+    contents.insert(0, whole);
+    (store, contents)
 }
 
 fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {

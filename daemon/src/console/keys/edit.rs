@@ -1,5 +1,8 @@
 //! Creates and edits a key by compare-and-set.
 
+#[cfg(test)]
+mod fuzz;
+
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Redirect;
