@@ -89,7 +89,7 @@ pub(crate) fn read_chunk(
         Some(index) => files.get(index as usize).map(|(_, bytes)| *bytes),
     };
     let bytes = size(file).ok_or_else(|| malformed("there is no such file"))?;
-    let end = bytes.min(at + CHUNK_BYTES);
+    let end = bytes.min(at.saturating_add(CHUNK_BYTES));
     let mut data = vec![0; usize::try_from(end.saturating_sub(at)).unwrap_or_default()];
     match file.checked_sub(1) {
         None => {
