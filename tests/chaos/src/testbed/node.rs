@@ -87,8 +87,9 @@ pub struct Node {
     process: Mutex<Option<Child>>,
     /// The length of the log when the process started.
     log_before: AtomicU64,
-    /// The disk's error count at that time.
+    /// The disk's counts at that time.
     troubles_before: AtomicU64,
+    full_reports_before: AtomicU64,
     clock: Clock,
     disk: Disk,
 }
@@ -131,6 +132,7 @@ impl Node {
             process: Mutex::new(None),
             log_before: AtomicU64::new(0),
             troubles_before: AtomicU64::new(0),
+            full_reports_before: AtomicU64::new(0),
             clock: Clock::new(shim, &owner.directory().join(format!("n{number}.clock")))?,
             disk,
         })
@@ -222,6 +224,7 @@ impl Node {
         let log = log.with_context(|| format!("open {}", self.log.display()))?;
         self.log_before.store(log.metadata()?.len(), Ordering::Relaxed);
         self.troubles_before.store(self.disk.troubles(), Ordering::Relaxed);
+        self.full_reports_before.store(self.disk.full_reports(), Ordering::Relaxed);
         let earlier = self.program.earlier.as_ref().filter(|_| self.release() == Release::Earlier);
         let binary = earlier.unwrap_or(&self.program.binary);
         let mut command = Command::new(binary);
@@ -265,7 +268,14 @@ impl Node {
     /// Whether its disk has given its process a reason to exit since it started.
     #[must_use]
     pub fn had_disk_errors(&self) -> bool {
-        self.disk.troubles() > self.troubles_before.load(Ordering::Relaxed)
+        self.disk.troubles() > self.troubles_before.load(Ordering::Relaxed) || self.lacked_space_to_convert()
+    }
+
+    /// A conversion checks the free space first, so no write fails. The mere report of a full disk is no reason for
+    /// any other exit.
+    fn lacked_space_to_convert(&self) -> bool {
+        self.disk.full_reports() > self.full_reports_before.load(Ordering::Relaxed)
+            && self.logged_since_start().contains("converting the state of an earlier release needs about")
     }
 
     /// Kills its process with SIGKILL and waits until it is gone, which may take as long as a slow sync.

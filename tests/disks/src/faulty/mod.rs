@@ -68,6 +68,7 @@ struct State {
     syncs: (u64, u64),
     /// The number of errors and corrupt bytes that gave a process a reason to exit.
     troubles: u64,
+    full_reports: u64,
     handles: u64,
     uses_page_cache: bool,
     closing: bool,
@@ -177,6 +178,7 @@ impl Disk {
             pending: VecDeque::new(),
             syncs: (0, 0),
             troubles: 0,
+            full_reports: 0,
             handles: 0,
             uses_page_cache: false,
             closing: false,
@@ -253,6 +255,12 @@ impl Disk {
     #[must_use]
     pub fn troubles(&self) -> u64 {
         self.shared.state.lock().troubles
+    }
+
+    /// How often it has reported that no space is free.
+    #[must_use]
+    pub fn full_reports(&self) -> u64 {
+        self.shared.state.lock().full_reports
     }
 
     /// Whether syncs are delayed.

@@ -294,7 +294,8 @@ impl Filesystem for FuseFilesystem {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let state = self.shared.state.lock();
+        let mut state = self.shared.state.lock();
+        state.full_reports += u64::from(state.switches.full);
         let page = PAGE as u64;
         let used = state.tree.allocated() / page;
         let free = state.switches.free / page;
