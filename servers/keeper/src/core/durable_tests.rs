@@ -47,16 +47,19 @@ fn ephemerals_remain_until_the_expiry_is_durable() {
 }
 
 #[test]
-fn a_closing_session_cannot_be_resumed() {
+fn a_closing_session_is_neither_resumed_nor_reported_as_expired() {
     let mut harness = Harness::new();
     let (me, session) = harness.client(1);
     harness.bare(me, 1, op::CLOSE_SESSION);
     let again = harness.open(2);
     harness.connect(again, session, &[7; 16]);
-    assert_eq!(harness.connect_response(again), (0, 0));
+    assert!(harness.take(again).is_empty(), "a crash would revive the session");
     assert_eq!(harness.closed, [again]);
     harness.durable();
     assert_eq!((harness.packets(me), &harness.closed), (vec![ok(1)], &vec![again, me]));
+    let later = harness.open(3);
+    harness.connect(later, session, &[7; 16]);
+    assert_eq!(harness.connect_response(later), (0, 0));
 }
 
 #[test]

@@ -31,6 +31,7 @@ mod reads;
 mod reconfig;
 mod replies;
 mod requests;
+mod resumption;
 mod send_buffer;
 mod server_list;
 mod sessions;
@@ -372,10 +373,15 @@ impl Keeper {
     }
 
     fn sync(&mut self, id: ConnectionId, path: String) -> Item {
+        Item::Sync { number: self.request_sync(id), path, is_fresh: false }
+    }
+
+    /// Asks for a read barrier on behalf of a connection, and returns its number.
+    fn request_sync(&mut self, id: ConnectionId) -> u64 {
         self.next_sync += 1;
         self.syncs.insert(self.next_sync, id);
         self.to_sync.push(self.next_sync);
-        Item::Sync { number: self.next_sync, path, is_fresh: false }
+        self.next_sync
     }
 
     fn synced(&mut self, synced: u64, fresh: bool) {
@@ -388,6 +394,9 @@ impl Keeper {
             return self.to_sync.push(synced);
         }
         self.syncs.remove(&synced);
+        if let Phase::Resuming(params) = connection.phase {
+            return self.verify_refusal(id, params);
+        }
         for queued in &mut connection.queue {
             if let Item::Sync { number, is_fresh, .. } = &mut queued.item
                 && *number == synced

@@ -87,51 +87,10 @@ impl Keeper {
         if session == 0 {
             return self.begin_session(id);
         }
-        let Ok(password) = request.password[..].try_into() else {
-            let params = SessionParams { session, timeout_ms, password: [0; 16] };
-            return self.resumed(id, params, false, request.last_zxid_seen);
-        };
+        let Ok(password) = request.password[..].try_into() else { return self.report_expired(id, session) };
         let params = SessionParams { session, timeout_ms, password };
         connection.phase = Phase::Resuming(params);
         self.submit_resume(id, params);
-    }
-
-    /// Handles the leader's decision on a resumption. Transactions up to `after` may contain requests of the
-    /// session.
-    pub(super) fn resumed(
-        &mut self,
-        id: ConnectionId,
-        SessionParams { session, timeout_ms, password }: SessionParams,
-        is_alive: bool,
-        after: i64,
-    ) {
-        let Some(connection) = self.connections.get_mut(&id) else { return };
-        if after < connection.last_zxid_seen {
-            return self.refuse_client_ahead(id);
-        }
-        let (address, read_only) = (connection.address, connection.read_only);
-        if !is_alive {
-            self.notices.push(Notice::SessionRefused { session, address });
-            connection.connect_reply(&ConnectResponse {
-                timeout_ms: 0,
-                session: 0,
-                password: [0; 16],
-                read_only,
-            });
-            connection.mark(id, &mut self.dirty);
-            return self.close_connection(id);
-        }
-        connection.phase = Phase::Attached(session);
-        connection.read_barrier = after;
-        connection.connect_reply(&ConnectResponse { timeout_ms, session, password, read_only });
-        connection.mark(id, &mut self.dirty);
-        if let Some(before) = self.attached.insert(session, id) {
-            self.close_connection(before);
-        }
-        if after > self.state.tree.last_zxid() {
-            // Reads wait for that transaction, and no other event would wake this connection.
-            self.waiting.entry(after).or_default().push(id);
-        }
     }
 
     fn begin_session(&mut self, id: ConnectionId) {

@@ -350,6 +350,7 @@ impl World {
         self.note(|| format!("client {name} has session {session:#x}"));
         let client = &mut self.clients[name];
         if session == 0 {
+            self.history.expect_closed(client.session, &client.password);
             // The session has expired, and with it the lock.
             (client.session, client.lock, client.password) = (0, Lock::Free, vec![0; 16]);
             return self.client_leaves(name);

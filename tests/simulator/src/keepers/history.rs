@@ -23,6 +23,8 @@ pub(super) struct History {
     done: BTreeMap<usize, u64>,
     /// The zxids at which the shared znode changed.
     changes: Vec<i64>,
+    /// The passwords of the sessions that are not closed.
+    sessions: BTreeMap<i64, [u8; 16]>,
     /// The members.
     pub(super) members: Option<Configuration>,
     /// The highest zxid that was acknowledged to any client.
@@ -50,7 +52,11 @@ impl History {
             let is_new = !matches!(txn.change, Change::ResumeSession { .. });
             assert!(txn.zxid >= self.last_zxid + i64::from(is_new), "transactions have the order of the log");
             self.last_zxid = txn.zxid;
-            self.done(txn.zxid, &txn.change);
+            match &txn.change {
+                Change::CreateSession { password, .. } => _ = self.sessions.insert(txn.session, *password),
+                Change::CloseSession { .. } => _ = self.sessions.remove(&txn.session),
+                change => self.done(txn.zxid, change),
+            }
         }
     }
 
@@ -58,6 +64,7 @@ impl History {
     pub(super) fn rescued(&mut self, zxid: i64) {
         assert!(zxid > self.last_zxid, "a rescue begins at {zxid:#x}, but {:#x} was issued", self.last_zxid);
         self.entries.clear();
+        self.sessions.clear();
         self.last_zxid = zxid;
     }
 
@@ -96,6 +103,12 @@ impl History {
     pub(super) fn expect_done(&self, client: usize, number: u64) {
         let last = self.done.get(&client).copied().unwrap_or(0);
         assert!(last >= number, "request {number} of client {client} is acknowledged and was not executed");
+    }
+
+    /// Checks that the close of a session that is reported as expired is committed.
+    pub(super) fn expect_closed(&self, session: i64, password: &[u8]) {
+        let is_open = self.sessions.get(&session).is_some_and(|known| known == password);
+        assert!(!is_open, "session {session:#x} is reported as expired, and is not closed");
     }
 
     /// The last change of the shared znode as of a transaction.
