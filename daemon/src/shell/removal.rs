@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_protocol::{ClusterId, Version};
+use quorumkv_replica::{Status, Timestamp};
 use quorumkv_server::data_dir::write_atomic;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -19,8 +20,11 @@ use crate::node::{Event, Node};
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Runs until this node is known to be removed, and then stops it. `file` holds the version of a committed
-/// configuration that includes the node.
+/// A leader that is silent for this long has dropped this node.
+const LEADER_SILENCE: Duration = Duration::from_secs(3);
+
+/// Reports to the owner if this node was removed. `file` holds the version of a committed configuration that
+/// includes the node.
 pub(super) async fn watch(node: Arc<Node>, cluster: ClusterId, file: PathBuf) {
     let mut member_since = load(&file).await;
     let mut is_stored = member_since.is_some();
@@ -39,10 +43,15 @@ pub(super) async fn watch(node: Arc<Node>, cluster: ClusterId, file: PathBuf) {
         {
             // The owner stops only when the process is about to exit.
             let _ = node.events.send(Event::Removed(current.configuration)).await;
-            return;
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Whether a leader still replicates to this node. Its log decides then: the node may have been added again,
+/// and a deposed leader may have answered.
+pub(super) fn has_leader(status: &Status, now: Timestamp) -> bool {
+    status.leader.is_some() && now.since(status.leader_heard) < LEADER_SILENCE
 }
 
 async fn load(file: &Path) -> Option<Version> {

@@ -15,6 +15,7 @@ use crate::node::{Arrival, Done, Event, LeaderCall, LeaderOperation, ReplyTo, un
 use crate::serve::Replay;
 use crate::shell::members;
 use crate::shell::pending::Waiting;
+use crate::shell::removal;
 
 impl Owner {
     pub(super) fn on_event(&mut self, event: Event) {
@@ -47,6 +48,7 @@ impl Owner {
                 self.known_members = members;
                 return self.reconfigured();
             }
+            Event::Removed(_) if removal::has_leader(&self.replica.status(), self.now()) => return,
             Event::Removed(since) => return self.on_removed(since),
             Event::Nominate(target) => return self.nominate(target),
             Event::Drain { undo } => return self.election.drain(!undo),

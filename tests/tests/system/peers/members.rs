@@ -10,7 +10,7 @@ use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::command::run;
 
 use super::wait_for_remark;
-use crate::zookeeper::members::{id_at, member, wait_voters};
+use crate::zookeeper::members::{id_at, member, wait_membership_recorded, wait_voters};
 use crate::zookeeper::recover::{grow, recover};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -39,8 +39,7 @@ async fn a_cluster_elects_leaders_at_every_size_from_one_to_three_and_back() -> 
 async fn a_removed_node_that_could_not_record_its_removal_learns_of_it_again() -> Result<()> {
     let cluster = Cluster::builder().start_with_peers().await?;
     let removed = cluster.leader().await?;
-    let is_recorded = async || fs::metadata(cluster.data_dir(removed).join("log/member-since"));
-    wait_until(WAIT_TIMEOUT, "it has recorded its membership", is_recorded).await?;
+    wait_membership_recorded(&cluster, removed).await?;
     member(&cluster, &["remove", cluster.endpoint(removed)]).await?;
     ensure!(cluster.wait_ended(removed).await?.code() == Some(3));
 

@@ -228,10 +228,18 @@ async fn a_node_without_a_disk_knows_nothing_until_it_is_restored() -> Result<()
     Ok(cluster.end().await?)
 }
 
+/// Waits for the last file that a new member creates. `cp` fails if a file is renamed while it runs.
+pub(crate) async fn wait_membership_recorded(cluster: &Cluster, i: usize) -> Result<()> {
+    let is_recorded = async || fs::metadata(cluster.data_dir(i).join("log/member-since"));
+    wait_until(WAIT_TIMEOUT, "it has recorded its membership", is_recorded).await?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
     let cluster = Cluster::builder().nodes(3).spares(1).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
+    wait_membership_recorded(&cluster, 0).await?;
     let (original, copy) = (cluster.data_dir(0), cluster.data_dir(3));
     let copied = std::process::Command::new("cp").arg("-a").args([original, copy]).status()?;
     ensure!(copied.success(), "cp exited with {copied}");

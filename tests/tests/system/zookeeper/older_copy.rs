@@ -63,6 +63,7 @@ async fn a_copy_of_a_running_node_is_recognised_too() -> Result<()> {
     let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
     let client = cluster.client();
     client.put("key", "old").await?;
+    super::members::wait_membership_recorded(&cluster, 0).await?;
     let copy = Copies::of(&cluster, &[0])?;
     client.put("key", "new").await?;
     cluster.terminate(0).await?;
