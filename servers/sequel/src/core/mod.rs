@@ -296,7 +296,7 @@ impl Core {
             while self.applier.has_capacity()
                 && let Some(entry) = self.reader.take()
             {
-                self.applier.push(entry, &self.sequencer, outputs);
+                self.applier.push(entry, &mut self.sequencer, outputs);
             }
             if !self.applier.skip_no_ops(&mut self.sequencer, outputs) {
                 break;

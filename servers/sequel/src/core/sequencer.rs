@@ -273,7 +273,7 @@ impl Sequencer {
     }
 
     /// Handles the removal of the batch at this position, and notifies its waiting clients if it was one of
-    /// this server's.
+    /// this server's. It is then the oldest, since a batch is removed only once all servers have reached it.
     pub(super) fn removed(&mut self, position: u64, outputs: &mut Vec<Output>) {
         let Some(sent) = self.sent.pop_front_if(|sent| sent.place == AppendState::At(position)) else {
             return;

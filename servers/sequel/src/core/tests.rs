@@ -270,6 +270,31 @@ fn a_foreign_znode_is_skipped_and_a_deleted_request_is_not() {
 }
 
 #[test]
+fn a_removed_batch_is_refused_even_if_a_transaction_passes_it() {
+    let earlier = || Input::Found { number: 1, data: batch(8, 1, vec![write("a")]) };
+    let hold = Hold { position: 2, id: 1 };
+    let mut core = serving();
+    core.handle(0, Input::Hold(Some(hold)));
+    core.handle(0, earlier());
+    committed(&mut core, 1, &["a"]);
+    core.handle(0, Input::Order(1, write("endless")));
+    core.handle(0, Input::Appended { batch: 2, number: 2 });
+    assert_eq!(core.held(), Some(hold));
+    core.handle(0, Input::Hold(None));
+    // The database has lost its last commit.
+    core.handle(0, Input::Opened(Progress { position: 1, time: 0, senders: BTreeMap::from([(ME, 1)]) }));
+    done(&mut core, Vec::new());
+    core.handle(0, Input::Found { number: 2, data: Vec::new() });
+    let outputs = core.handle(0, earlier());
+    assert_eq!(steps(&outputs), "begin, a, finish 1-3 with 0 names");
+    let reason = "an operator removed it from the log".to_owned();
+    assert_eq!(answers(outputs), [(1, Answer::NotOrdered(reason))]);
+    committed(&mut core, 1, &["a"]);
+    let outputs = core.handle(0, Input::Appended { batch: 3, number: 3 });
+    assert!(has_served(&outputs), "later batches are answered");
+}
+
+#[test]
 fn every_request_times_out() {
     let mut core = Core::new(ME);
     core.handle(0, Input::LogConnected);

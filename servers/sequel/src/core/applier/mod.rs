@@ -140,7 +140,11 @@ impl Applier {
         Some(format!("stuck at position {}: {reason}", self.progress.position))
     }
 
-    pub(super) fn push(&mut self, entry: Entry, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
+    pub(super) fn push(&mut self, entry: Entry, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
+        // This cannot wait until the entry is passed, which may happen in a commit whose response is lost.
+        if entry.batch.is_none() {
+            sequencer.removed(entry.position, outputs);
+        }
         self.prefetch(&entry, sequencer, outputs);
         self.queue.push_back(entry);
     }
@@ -221,9 +225,6 @@ impl Applier {
         }
         let mut any = false;
         while let Some(entry) = self.queue.front() {
-            if entry.batch.is_none() {
-                sequencer.removed(entry.position, outputs);
-            }
             if let Some(batch) = &entry.batch {
                 let is_next = Self::is_next(self.progress.senders.get(&batch.sender), batch);
                 if is_next && !batch.requests.iter().all(|request| request.is_barrier()) {
