@@ -34,7 +34,7 @@ pub(super) struct Reader {
     in_flight: BTreeMap<u64, i64>,
     /// All positions before this one were requested or found.
     requested_end: u64,
-    /// The read window: small at first, and growing as znodes arrive.
+    /// The read window: small at first, and growing as znodes arrive. The initial 0 counts as 1.
     width: u64,
     connected: bool,
     /// The position of a request that was deleted before this server applied it.
@@ -94,7 +94,7 @@ impl Reader {
     pub(super) fn found(&mut self, number: i32, data: &[u8]) -> Result<(), String> {
         let position = self.position(number);
         if self.in_flight.contains_key(&position) {
-            self.width = (self.width * 2).min(MAX_WINDOW);
+            self.width = (self.width * 2).clamp(2, MAX_WINDOW);
         }
         match Batch::decode(data) {
             Ok(batch) => self.put(position, Some(Arc::new(batch))),

@@ -295,6 +295,17 @@ fn a_removed_batch_is_refused_even_if_a_transaction_passes_it() {
 }
 
 #[test]
+fn a_server_that_was_never_idle_reads_ahead_and_so_sees_past_a_gap() {
+    let mut core = serving();
+    core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![Request::barrier()]) });
+    let outputs = core.handle(0, Input::Found { number: 2, data: batch(8, 2, vec![Request::barrier()]) });
+    assert!(matches!(outputs[..], [Output::Read(4), Output::Read(5), Output::Read(6)]), "{outputs:?}");
+    core.handle(0, Input::Found { number: 6, data: batch(8, 3, vec![Request::barrier()]) });
+    let outputs = core.handle(1_000_000, Input::Tick);
+    assert!(outputs.iter().any(|output| matches!(output, Output::Explain(3))), "{outputs:?}");
+}
+
+#[test]
 fn every_request_times_out() {
     let mut core = Core::new(ME);
     core.handle(0, Input::LogConnected);
