@@ -2,6 +2,7 @@
 
 import multiprocessing
 import subprocess
+import sys
 import time
 from collections import Counter
 from contextlib import suppress
@@ -64,7 +65,13 @@ class Campaign:
         try:
             for other in others:
                 other.start()
-            self.run(seconds)
+            try:
+                self.run(seconds)
+            except SystemExit as refusal:
+                if not others:
+                    raise
+                # Like any other job, this one ends alone, so that the slices in progress are not lost.
+                print(refusal, file=sys.stderr, flush=True)
             for other in others:
                 other.join()
         finally:

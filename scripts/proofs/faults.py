@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from proof import Outcome, Part, Slice
+from proof import Outcome, Part, Slice, given_kvd
 from suites import ROOT
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
@@ -55,9 +55,11 @@ def parts() -> list[Part]:
 def prepare(_: list[Part]) -> None:
     install = "source scripts/sections.sh; source scripts/prerequisites.sh; prepare_machine zookeeper iproute2 nftables mount"
     subprocess.run(["bash", "-euo", "pipefail", "-c", install], cwd=ROOT, check=True)
-    subprocess.run(["cargo", "build", "--locked", "--release", "--workspace", "--bin=kvd", "--bin=chaos"], cwd=ROOT, check=True)
-    for program in ("kvd", "chaos"):
-        shutil.copy(TARGET / "release" / program, programs().name)
+    given = given_kvd()
+    built = ["--bin=chaos"] if given else ["--bin=chaos", "--bin=kvd"]
+    subprocess.run(["cargo", "build", "--locked", "--release", "--workspace", *built], cwd=ROOT, check=True)
+    shutil.copy(TARGET / "release/chaos", programs().name)
+    shutil.copy(given or TARGET / "release/kvd", Path(programs().name) / "kvd")
 
 
 @cache

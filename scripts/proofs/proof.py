@@ -6,6 +6,7 @@ The module of a run has two functions:
     prepare(parts: list[Part]) -> None  builds and installs what these unfinished parts need
 """
 
+import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -74,3 +75,11 @@ class Part:
 def without_version(file: Path, content: bytes) -> bytes:
     """A release gets its number after the runs, which must remain valid."""
     return VERSIONS[file].sub(b"", content) if file in VERSIONS else content
+
+
+def given_kvd() -> Path | None:
+    """The program to run in place of a new build. The caller vouches that it is built from this source."""
+    given = os.environ.get("KVD_BIN")
+    if given and not Path(given).is_file():
+        raise SystemExit(f"KVD_BIN names no file: {given}")
+    return Path(given) if given else None

@@ -4,16 +4,14 @@ It is a single slice, which an interruption loses: a restart would free whatever
 """
 
 import math
-import os
 import shutil
 import tempfile
 from http.client import HTTPException
-from pathlib import Path
 
 from etcd_members import RefusedError
 from kube_api import ApiError
 from kubernetes import INSTALLED
-from proof import Outcome, Part, Slice
+from proof import Outcome, Part, Slice, given_kvd
 from runs import build
 from soak_cluster import soak
 from soak_ledger import LostError
@@ -40,11 +38,9 @@ def parts() -> list[Part]:
 def prepare(_: list[Part]) -> None:
     if not (INSTALLED / "kube-apiserver").is_file():
         raise SystemExit("Kubernetes is missing: run `scripts/test kubernetes`, or name its directory in KV_TEST_KUBERNETES")
-    given = os.environ.get("KVD_BIN")
+    given = given_kvd()
     if not given:
         build("kvd")
-    elif not Path(given).is_file():
-        raise SystemExit(f"KVD_BIN names no file: {given}")
     # A build during the run must not change the program of the final restart.
     WORK.mkdir(parents=True, exist_ok=True)
     (WORK / "kvd").unlink(missing_ok=True)

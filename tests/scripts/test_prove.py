@@ -2,11 +2,13 @@
 
 import io
 import math
+import multiprocessing
+import os
 import tempfile
 import tomllib
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
 from campaign import Campaign
@@ -80,6 +82,21 @@ class Campaigns(unittest.TestCase):
     def test_jobs_count_each_slice_once(self):
         self.campaign("abcd").run_in_parallel(math.inf, 3)
         self.assertEqual([self.ledger.read(name).counts for name in "abcd"], [{"steps": 20}] * 4)
+
+    def test_a_job_that_cannot_run_its_slice_leaves_the_others_running(self):
+        first, has_refused = os.getpid(), multiprocessing.Event()
+
+        def run(work):
+            if os.getpid() == first:
+                has_refused.set()
+                raise SystemExit("too slow")
+            has_refused.wait()
+            return Outcome(1, work.cursor + 1)
+
+        campaign = Campaign([Part(name, 2, "seeds", run) for name in "ab"], self.ledger)
+        with redirect_stderr(io.StringIO()) as errors:
+            campaign.run_in_parallel(math.inf, 2)
+        self.assertEqual((self.states(campaign), errors.getvalue()), (["reached", "reached"], "too slow\n"))
 
     def test_a_long_report_lists_only_failures(self):
         self.finish("a")
