@@ -60,6 +60,11 @@ impl History {
         }
     }
 
+    /// Whether nothing was ever committed.
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.last_zxid == 0
+    }
+
     /// A new ensemble begins at this zxid. It must not repeat one of the lost ensemble.
     pub(super) fn rescued(&mut self, zxid: i64) {
         assert!(zxid > self.last_zxid, "a rescue begins at {zxid:#x}, but {:#x} was issued", self.last_zxid);

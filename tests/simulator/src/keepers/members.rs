@@ -158,6 +158,11 @@ impl World {
 
     fn begin(&mut self, id: NodeId, identity: Identity) {
         let ensemble = identity.ensemble.as_ref().expect("a founder knows the other founders");
+        // An ensemble that has committed nothing ends with the disks of the servers that have begun it.
+        let has_begun = |machine: &NodeId| self.servers[machine].identity.has_begun;
+        if self.history.is_empty() && !self.machines.at.values().any(has_begun) {
+            (self.machines.ensemble, self.history.members) = (None, None);
+        }
         let known = *self.machines.ensemble.get_or_insert(ensemble.id);
         assert!(known == ensemble.id, "{id} begins another ensemble than others");
         self.note(|| format!("{id} takes part, and knows {:?}", ensemble.members));
