@@ -103,7 +103,7 @@ mutants *ARGS:
 fuzz *ARGS:
     scripts/fuzz {{ ARGS }}
 
-# The measurements of docs/reference/performance.md: `just bench peers --rounds 1`, `just bench failover`; `just bench` lists them.
+# Measurements: `just bench figures` writes docs/reference/performance.md; `just bench` lists the others.
 bench *ARGS="--help":
     scripts/bench {{ ARGS }}
 

@@ -45,8 +45,9 @@ def headline(results: Results) -> str:
     wanted = {
         "pause of writes when the leader is killed, ms": compare(results, "kill", "median_pause_ms"),
         "puts per second, 256 clients": compare(results, "put"),
-        "Kubernetes' updates per second": compare(results, "txn"),
-        "linearizable gets per second": compare(results, "get"),
+        # The other gets and the transactions hit a weakness of etcd 3.4.23 that later releases have reduced.
+        "puts per second, a million keys": compare(results, "million-put"),
+        "linearizable gets per second, a million keys": compare(results, "million-get"),
     }
     rows = [[title, rounded(median(it.kvd)), rounded(median(it.etcd))] for title, it in wanted.items()]
     return table([f"Three nodes on {results['setup']['cores']} shared cores", "kvd", results["setup"]["etcd"]], rows)
