@@ -49,7 +49,7 @@ impl World {
 
     /// Completes the oldest job, and reports it to the replica after a delay.
     pub(crate) fn job_done(&mut self, id: NodeId, incarnation: u64) {
-        let (report, spoil) = (self.rng.u64(0..=self.plan.apply), self.chance(1, 50));
+        let (report, spoil) = (self.rng.u64(0..=self.plan.apply), self.chance(1, 50) && !self.healed);
         let node = self.nodes.get_mut(&id).expect("a node that works is there");
         if !node.is_running(incarnation) {
             return;
@@ -119,7 +119,7 @@ impl World {
     }
 
     pub(crate) fn serve_chunk(&mut self, id: NodeId, incarnation: u64, request: ChunkRequest) {
-        let (forget, size) = (self.chance(1, 40), self.plan.chunk);
+        let (forget, size) = (self.chance(1, 40) && !self.healed, self.plan.chunk);
         let spoken = self.nodes[&request.to].protocol;
         let node = self.nodes.get_mut(&id).expect("a node that is asked is there");
         if !node.is_running(incarnation) {
