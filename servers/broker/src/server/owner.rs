@@ -206,6 +206,10 @@ impl Owner {
             pulse: Pulse::default(),
             access,
         };
+        // The replica reports no removal that the checkpoint already covers.
+        if owner.core.was_removed(owner.host.peers.me) {
+            owner.on_removed();
+        }
         Ok((owner, store))
     }
 

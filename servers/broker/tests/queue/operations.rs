@@ -55,6 +55,31 @@ fn a_removed_broker_has_no_vote() -> Result<()> {
 }
 
 #[test]
+fn a_broker_whose_checkpoint_covers_its_removal_refuses_to_run() -> Result<()> {
+    let mut cluster = Cluster::start(3)?;
+    match_of(&cluster, 0, 1)?;
+    all_list(&cluster, &[0, 1, 2], 1)?;
+    cluster.stop(2)?;
+    let address = cluster.address(0);
+    let remove = ["brokers", "--broker", address.as_str(), "--remove", "3"];
+    cluster.wait_until("it is removed", |_| {
+        Ok(run(Command::new(env!("CARGO_BIN_EXE_brokerd")).args(remove)).is_ok())
+    })?;
+    // As if it had crashed just after receiving the leader's checkpoint.
+    let leader = cluster.leader().context("a leader")?;
+    cluster.stop(leader)?;
+    let received = cluster.data(2).join("complete");
+    fs::create_dir(&received)?;
+    for name in ["checkpoint", "records"] {
+        fs::rename(cluster.data(leader).join(name), received.join(name))?;
+    }
+    cluster.spawn(2)?;
+    cluster.wait_until("it refuses to run", |cluster| {
+        Ok(cluster.log(2).contains("this broker was removed from its cluster"))
+    })
+}
+
+#[test]
 fn without_a_majority_a_dead_leader_is_listed_as_offline() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     match_of(&cluster, 0, 1)?;

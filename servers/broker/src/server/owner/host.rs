@@ -102,13 +102,7 @@ impl Host<Core> for Owner {
                 }
                 self.is_voter = is_voter;
             }
-            Notice::Removed { .. } => {
-                if let Some(pod) = &self.pod {
-                    pod.mark_removed();
-                }
-                let reason = "this broker was removed from its cluster: to add it again, start it with an empty --data-dir";
-                self.failure.send_replace(Some(reason.to_owned()));
-            }
+            Notice::Removed { .. } => self.on_removed(),
             _ => {}
         }
     }
@@ -119,6 +113,16 @@ impl Host<Core> for Owner {
 }
 
 impl Owner {
+    /// Stops this broker after its removal.
+    pub(super) fn on_removed(&self) {
+        if let Some(pod) = &self.pod {
+            pod.mark_removed();
+        }
+        let reason =
+            "this broker was removed from its cluster: to add it again, start it with an empty --data-dir";
+        self.failure.send_replace(Some(reason.to_owned()));
+    }
+
     pub(super) fn on_done(&mut self, result: TaskResult) -> io::Result<()> {
         match result {
             TaskResult::Input(input) => self.host.handle(input),
