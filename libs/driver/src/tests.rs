@@ -1,14 +1,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::entry::{Entry, EvaluatedWrite as Write};
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::peer::{HeartbeatReply, PeerEnvelope, PeerMessage, VoteReply};
+use quorumkv_protocol::peer::{
+    HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition, VoteReply,
+};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Recovered, Task, Timestamp};
 
 use crate::driver::on_notice;
 use crate::{Driver, Event, Host, StateMachine, run};
+
+/// The epoch of `Server::campaign`, and the last entry before it.
+const EPOCH: Epoch = Epoch::new(2, NodeId::new(1));
+const EARLIER: EntryId = EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(10));
 
 struct Recorder {
     applied: EntryId,
@@ -92,9 +99,49 @@ impl Server {
         server
     }
 
+    /// Campaigns, and gets the promise of node 3, whose log ends at `last`.
+    fn campaign(&mut self, last: EntryId) {
+        self.driver.handle(self.at, Input::Elected { counter: EPOCH.counter() });
+        self.tick(2, true).unwrap();
+        self.receive(3, VoteReply::Granted { epoch: EPOCH, last, committed: last.version }.into());
+    }
+
+    fn receive(&mut self, from: u64, body: PeerMessage<Write>) {
+        let envelope = PeerEnvelope { correlation: 0, body };
+        self.driver.handle(self.at, Input::Message { from: NodeId::new(from), envelope });
+        run(self).unwrap();
+    }
+
+    fn receive_chunk(&mut self, cursor: Vec<u8>) {
+        let position = SnapshotPosition { snapshot: EARLIER, cursor: cursor.into() };
+        let chunk = SnapshotChunk { position, next: None, data: Vec::<u8>::new().into(), checksum: 0 };
+        self.receive(3, PeerMessage::PropagateReply(PropagateReply::Chunk { epoch: EPOCH, chunk }));
+    }
+
+    fn follows(&self) -> bool {
+        self.driver.replica.status().role == NodeRole::Follower
+    }
+
+    /// Whether it lets the others campaign first, although their logs are no better, but not for ever.
+    fn abstains(&mut self) -> bool {
+        let campaign = (0..70).position(|_| {
+            for from in [2, 3] {
+                self.receive(from, PeerMessage::Leaderless { promise: EPOCH, last: EntryId::ZERO });
+            }
+            self.tick(1, true).unwrap();
+            !self.follows()
+        });
+        campaign.is_some_and(|ticks| ticks >= 35)
+    }
+
     /// Runs for five seconds.
     fn advance(&mut self, syncs: bool) -> Result<(), ()> {
-        (0..100).try_for_each(|_| {
+        self.tick(100, syncs)
+    }
+
+    /// Runs for this many ticks of 50 ms.
+    fn tick(&mut self, ticks: u32, syncs: bool) -> Result<(), ()> {
+        (0..ticks).try_for_each(|_| {
             self.at = self.at + Duration::from_millis(50);
             if let Some(batch) = self.unsynced.take_if(|_| syncs) {
                 self.driver.handle(self.at, Input::Persisted(batch));
@@ -179,4 +226,32 @@ fn a_barrier_completes_at_once_but_fails_only_at_a_tick() {
         server.driver.fail_barriers((), &mut server.machine);
         assert_eq!(server.machine.ended, [(7, is_ready)]);
     }
+}
+
+#[test]
+fn a_candidate_steps_down_if_a_chunk_hangs_but_not_if_all_are_slow() {
+    let mut server = Server::new(3);
+    server.campaign(EARLIER);
+    server.receive_chunk(Vec::new());
+    for cursor in 1..=10_u8 {
+        server.tick(80, true).unwrap();
+        let next = Some(vec![cursor].into());
+        server.driver.handle(server.at, Input::ChunkWritten { snapshot: EARLIER, next });
+        server.receive_chunk(vec![cursor]);
+    }
+    assert!(!server.follows() && server.driver.replica.status().restoring);
+    server.tick(120, true).unwrap();
+    assert!(server.follows() && server.abstains());
+}
+
+#[test]
+fn a_candidate_steps_down_during_a_long_installation_and_completes_it() {
+    let mut server = Server::new(3);
+    server.campaign(EARLIER);
+    server.receive_chunk(Vec::new());
+    server.driver.handle(server.at, Input::ChunkWritten { snapshot: EARLIER, next: None });
+    server.tick(120, true).unwrap();
+    assert!(server.follows() && server.driver.replica.status().restoring);
+    server.driver.report_installed(server.at, EARLIER, &server.machine);
+    assert_eq!(server.driver.replica.status().last, EARLIER);
 }

@@ -15,6 +15,7 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
 use crate::core::Core;
 use crate::effects::{Degraded, Notice, PersistId};
+use crate::input::Election;
 use crate::leader::Leader;
 use crate::machine::Machine;
 use crate::pull::Puller;
@@ -192,8 +193,11 @@ impl Candidate {
         self.warned = now.min(self.warned + pause);
     }
 
-    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>) {
-        if let Some(degraded) = self.degradation(core) {
+    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>, puller: &Puller) {
+        if let Some(degraded) = self.degradation(core, puller) {
+            if puller.waiting(core.now) >= core.settings.sync_stall {
+                core.disk_failed = Some(core.now);
+            }
             self.warned = core.now;
             core.out.notice(Notice::Degraded(degraded));
         }
@@ -204,7 +208,7 @@ impl Candidate {
     }
 
     /// Why this candidate should give up. No voter deposes it as long as its keepalives arrive.
-    fn degradation<M: Machine>(&self, core: &Core<M>) -> Option<Degraded> {
+    fn degradation<M: Machine>(&self, core: &Core<M>, puller: &Puller) -> Option<Degraded> {
         let (settings, waited) = (&core.settings, core.now.since(self.warned));
         let needed = needed(core);
         let heard = core.configurations.latest().count(|voter| self.grants.contains_key(&voter));
@@ -213,7 +217,11 @@ impl Candidate {
             return (waited >= settings.quorum_silence + allowance)
                 .then_some(Degraded::NoQuorum { heard, needed });
         }
-        let stalled = core.syncs.waiting(core.now);
+        let stalled = match settings.election {
+            // The shell limits the whole catch-up, because this election ignores logs.
+            Election::External => core.syncs.waiting(core.now),
+            Election::BuiltIn => core.syncs.waiting(core.now).max(puller.waiting(core.now)),
+        };
         let limit = settings.sync_stall + core.syncs.stall_allowance(None);
         (stalled.min(waited) >= limit).then_some(Degraded::LogStalled(stalled))
     }

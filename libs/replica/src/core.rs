@@ -60,6 +60,8 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) restored_from_copies: bool,
     /// Whether the disk of this node is nearly full.
     pub(crate) disk_full: bool,
+    /// When this node last asked to step down for a fault of its disk that would not keep it from being elected.
+    pub(crate) disk_failed: Option<Timestamp>,
     pub(crate) waiting: Waiting,
     /// Writes received during the takeover, and large writes that await admission.
     pub(crate) queued: Vec<(Token, M::Request, Timestamp)>,
@@ -119,6 +121,7 @@ impl<M: Machine> Core<M> {
             peer_protocols: BTreeMap::new(),
             restored_from_copies: false,
             disk_full: false,
+            disk_failed: None,
             waiting: Waiting::default(),
             queued: Vec::new(),
             bodies: BytesMut::new(),

@@ -396,7 +396,7 @@ pub enum Degraded {
         /// Voters needed.
         needed: usize,
     },
-    /// The leader's log has not synced for this long.
+    /// The leader's log has not synced for this long, or a candidate's snapshot has waited as long for the disk.
     LogStalled(Duration),
     /// The leader's disk is nearly full, while an up-to-date voter has free space.
     DiskFull,

@@ -33,6 +33,9 @@ const HEARTBEATS_PER_RANK: u32 = 2;
 /// may all be waiting too.
 const ABSTENTION: Duration = Duration::from_secs(2);
 
+/// A voter also abstains for this long after it has stepped down for a fault of its disk.
+const DISK_FAULT_LIFETIME: Duration = Duration::from_secs(10);
+
 /// Tracks which members are leaderless.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
@@ -88,7 +91,8 @@ impl Candidacy {
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
         let abstains = mutant!(FullVoterCampaigns => false, else core.disk_full && !core.is_sole_voter());
-        let pause = if abstains { pause + ABSTENTION } else { pause };
+        let has_failed = core.disk_failed.is_some_and(|failed| core.now.since(failed) < DISK_FAULT_LIFETIME);
+        let pause = if abstains || has_failed { pause + ABSTENTION } else { pause };
         if core.now.since(since) < pause + heartbeat * HEARTBEATS_PER_RANK * better {
             return None;
         }

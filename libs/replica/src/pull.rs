@@ -32,6 +32,8 @@ struct Pull {
     unanswered: u32,
     /// Whether a chunk could not be stored since the last fetch.
     rejected: bool,
+    /// Since when the disk owes a chunk or the installation. A rejected chunk stays owed.
+    storing_since: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,6 +87,7 @@ impl Pull {
             asked: Timestamp::ZERO,
             unanswered: 0,
             rejected: false,
+            storing_since: None,
         }
     }
 }
@@ -106,6 +109,14 @@ impl Puller {
     /// reported.
     pub(crate) fn is_installing(&self) -> bool {
         self.pull.as_ref().is_some_and(|pull| pull.phase == Phase::Installing)
+    }
+
+    /// How long the current step of a snapshot has been waiting for the disk.
+    pub(crate) fn waiting(&self, now: Timestamp) -> Duration {
+        self.pull
+            .as_ref()
+            .and_then(|pull| pull.storing_since)
+            .map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Fetches what follows this node's log from `source`.
@@ -211,6 +222,7 @@ impl Puller {
         }
         pull.unanswered = 0;
         pull.position = Some(chunk.position.clone());
+        pull.storing_since = pull.storing_since.or(Some(core.now));
         self.chunks.submitted += 1;
         pull.phase = Phase::Writing(self.chunks.submitted);
         core.out.effects.tasks.push(Task::WriteChunk(chunk));
@@ -228,10 +240,12 @@ impl Puller {
         match mutant!(SnapshotHalfApplied => None, else next) {
             Some(cursor) => {
                 pull.position = Some(SnapshotPosition { snapshot, cursor });
+                pull.storing_since = None;
                 self.fetch(core);
             }
             None if core.needs_snapshot(snapshot) => {
                 pull.phase = Phase::Installing;
+                pull.storing_since = Some(core.now);
                 core.out.effects.tasks.push(Task::Install { snapshot });
             }
             None => self.cancel(),
