@@ -402,6 +402,7 @@ fn describe(degraded: &Degraded) -> String {
             format!("only {heard} of the {needed} members needed for a quorum answer")
         }
         Degraded::DiskFull => "the disk is nearly full, and another node has free space".to_owned(),
+        Degraded::LogUnreadable => "the log cannot be read for a member that lags".to_owned(),
         Degraded::LogStalled(time) => format!("the log has not synced for {} ms", time.as_millis()),
     }
 }

@@ -5,7 +5,8 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::entry::{Entry, EvaluatedWrite as Write};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::peer::{
-    HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition, VoteReply,
+    AppendReply, HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition,
+    VoteReply,
 };
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Recovered, Task, Timestamp};
@@ -56,6 +57,7 @@ struct Server {
     unsynced: Option<PersistId>,
     store: Result<(), ()>,
     is_full: bool,
+    tasks: Vec<Task>,
 }
 
 impl Server {
@@ -65,7 +67,15 @@ impl Server {
         let driver = Driver::new(NodeId::new(1), &Recovered::fresh(), members.clone());
         let machine =
             Recorder { applied: EntryId::ZERO, members, barrier: None, leads: false, ended: Vec::new() };
-        Self { driver, machine, at: Timestamp::ZERO, unsynced: None, store: Ok(()), is_full: false }
+        Self {
+            driver,
+            machine,
+            at: Timestamp::ZERO,
+            unsynced: None,
+            store: Ok(()),
+            is_full: false,
+            tasks: Vec::new(),
+        }
     }
 
     /// A leader whose disk has been full for this long.
@@ -173,7 +183,9 @@ impl Host<Recorder> for Server {
     fn before_apply(&mut self, _: &[Arc<Entry<Write>>]) -> Result<(), ()> {
         self.store
     }
-    fn start(&mut self, _: Task) {}
+    fn start(&mut self, task: Task) {
+        self.tasks.push(task);
+    }
     fn on_notice(&mut self, _: &Notice) {}
     fn lacks_space(&self, (): &()) -> bool {
         self.is_full
@@ -254,4 +266,33 @@ fn a_candidate_steps_down_during_a_long_installation_and_completes_it() {
     assert!(server.follows() && server.driver.replica.status().restoring);
     server.driver.report_installed(server.at, EARLIER, &server.machine);
     assert_eq!(server.driver.replica.status().last, EARLIER);
+}
+
+#[test]
+fn a_leader_that_cannot_read_its_log_yields_to_a_voter_that_is_up_to_date() {
+    let after_failed_reads = |ticks: u32, has_successor: bool| {
+        let mut server = Server::new(3);
+        let epochs = vec![(EARLIER.epoch, Version::new(1))];
+        let recovered: Recovered<Write> =
+            Recovered { epochs, last: EARLIER, applied: EARLIER, ..Recovered::fresh() };
+        server.driver = Driver::new(NodeId::new(1), &recovered, server.machine.members.clone());
+        server.driver.handle(server.at, Input::PeerUp(NodeId::new(3)));
+        server.campaign(EntryId::ZERO);
+        for _ in 0..ticks {
+            server.driver.handle(server.at, Input::PeerHeard(NodeId::new(3)));
+            if has_successor {
+                let accepted = AppendReply::Accepted { epoch: EPOCH, durable: EARLIER.version.next() };
+                server.receive(2, VoteReply::Write(accepted).into());
+            }
+            if let Some(Task::ReadLog(read)) = server.tasks.pop() {
+                server.driver.handle(server.at, Input::LogRead { read, entries: Vec::new() });
+            }
+            server.tick(1, true).unwrap();
+        }
+        server
+    };
+    assert!(!after_failed_reads(80, true).follows());
+    assert!(!after_failed_reads(400, false).follows());
+    let mut server = after_failed_reads(140, true);
+    assert!(server.follows() && server.abstains());
 }

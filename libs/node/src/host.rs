@@ -211,6 +211,7 @@ pub fn log_step_down(cause: Degraded) {
             tracing::warn!(heard, needed, "stepping down: too few servers respond");
         }
         Degraded::DiskFull => tracing::warn!("stepping down: the disk is nearly full"),
+        Degraded::LogUnreadable => tracing::warn!("stepping down: the log cannot be read"),
         Degraded::LogStalled(_) => tracing::warn!("stepping down: the disk is unresponsive"),
     }
 }

@@ -398,6 +398,8 @@ pub enum Degraded {
     },
     /// The leader's log has not synced for this long, or a candidate's snapshot has waited as long for the disk.
     LogStalled(Duration),
+    /// The leader keeps failing to read entries that a replica lacks, while another voter is up to date.
+    LogUnreadable,
     /// The leader's disk is nearly full, while an up-to-date voter has free space.
     DiskFull,
 }

@@ -38,6 +38,8 @@ pub(crate) struct Progress {
     pub(crate) confirmed: Timestamp,
     /// Whether entries for it are being read from the disk.
     pub(crate) reading: bool,
+    /// Since when these reads have failed.
+    pub(crate) unreadable_since: Option<Timestamp>,
     /// Whether its disk is nearly full, as last reported.
     pub(crate) disk_full: bool,
     /// Runs while it answers, but acknowledges nothing of what is committed.
@@ -80,6 +82,7 @@ impl Progress {
             latency: None,
             confirmed: Timestamp::ZERO,
             reading: false,
+            unreadable_since: None,
             disk_full: false,
             stall: StallTimer::IDLE,
             damaged: false,
@@ -146,6 +149,7 @@ impl Progress {
     /// Records a sent append with entries up to `upto`.
     pub(crate) fn sent(&mut self, upto: Version, bytes: usize, committed: Version, now: Timestamp) {
         self.commit_sent = committed;
+        self.unreadable_since = None;
         match &mut self.phase {
             Phase::Probing { sent } => {
                 *sent = Some(now);

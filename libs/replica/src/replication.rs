@@ -8,11 +8,11 @@ use quorumkv_protocol::peer::{Append, AppendReply, PeerMessage, Propagate, Vote}
 use quorumkv_protocol::{EntryId, NodeId};
 
 use crate::core::Core;
-use crate::effects::{LogPurpose, LogRead, Notice, Task};
+use crate::effects::{Degraded, LogPurpose, LogRead, Notice, Task};
 use crate::leader::Leader;
 use crate::log::footprint;
 use crate::machine::Machine;
-use crate::progress::Phase;
+use crate::progress::{Phase, Progress};
 
 impl Leader {
     /// Sends a replica its missing entries, as far as its pipeline allows.
@@ -131,9 +131,31 @@ impl Leader {
             if entries.is_empty() {
                 // The log cannot be read there.
                 progress.pause(core.now);
+                if read.from > core.log.durable() {
+                    // The entry may not be written yet, and a slow sync has its own timeout.
+                    return;
+                }
+                let since = *progress.unreadable_since.get_or_insert(core.now);
+                if core.now.since(since) >= core.settings.sync_stall {
+                    progress.unreadable_since = None;
+                    self.report_unreadable(core);
+                }
             } else {
                 self.send_entries(core, read.to, entries);
             }
+        }
+    }
+
+    /// Asks to step down if another voter could lead without reading this node's log.
+    fn report_unreadable<M: Machine>(&self, core: &mut Core<M>) {
+        let could_lead = |peer: &Progress| {
+            peer.matched >= core.committed
+                && !peer.damaged
+                && peer.silence(core.now) < core.settings.quorum_silence
+        };
+        if core.configuration().count(|voter| self.progress.get(&voter).is_some_and(could_lead)) > 0 {
+            core.disk_failed = Some(core.now);
+            core.out.notice(Notice::Degraded(Degraded::LogUnreadable));
         }
     }
 }

@@ -350,6 +350,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
             format!("is degraded: reaches {heard} of {needed}")
         }
         Notice::Degraded(Degraded::DiskFull) => "is degraded: its disk is nearly full".to_owned(),
+        Notice::Degraded(Degraded::LogUnreadable) => "is degraded: its log cannot be read".to_owned(),
         Notice::Degraded(Degraded::LogStalled(time)) => format!("is degraded: its log stalls for {time:?}"),
         Notice::Diverged { node: other, from } => format!("{} differs after {from}", node(*other)),
         Notice::TooFarBehind { node: other } => format!("{} is too far behind", node(*other)),
