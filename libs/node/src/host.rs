@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::keepalive::{Keepalive, is_recipient};
 use crate::links::{Links, PeerEvent, Peers};
+use crate::sequence::Sequence;
 use crate::snapshots::{Snapshots, TaskResult, perform};
 
 /// The replica of this server, and its connections.
@@ -38,6 +39,8 @@ pub struct ReplicaHost<S: StateMachine> {
     located: BTreeMap<NodeId, String>,
     /// The moment that timestamps count from.
     origin: Instant,
+    /// The writes of snapshot chunks. That of a cancelled pull may still run when the next pull begins.
+    chunk_writes: Sequence,
 }
 
 impl<S: StateMachine> std::fmt::Debug for ReplicaHost<S> {
@@ -56,10 +59,19 @@ impl<S: StateMachine> ReplicaHost<S> {
         closing: CancellationToken,
     ) -> Self {
         let links = Links::new(peers.clone(), closing.clone());
-        let (located, origin) = (BTreeMap::new(), Instant::now());
-        let (persisted, keepalive, others) = (PersistId::default(), None, Vec::new());
-        let mut host =
-            Self { driver, persisted, cluster, peers, links, keepalive, others, closing, located, origin };
+        let mut host = Self {
+            driver,
+            persisted: PersistId::default(),
+            cluster,
+            peers,
+            links,
+            keepalive: None,
+            others: Vec::new(),
+            closing,
+            located: BTreeMap::new(),
+            origin: Instant::now(),
+            chunk_writes: Sequence::default(),
+        };
         host.reconfigured();
         host
     }
@@ -129,17 +141,21 @@ impl<S: StateMachine> ReplicaHost<S> {
 
     /// Runs a task of the replica on a blocking thread.
     pub fn start<T: Snapshots>(
-        &self,
+        &mut self,
         task: Task,
         log: wal::Reader,
         snapshots: T,
         done: mpsc::Sender<TaskResult<S::Payload, T::Installed>>,
     ) {
         let routes = Arc::clone(&self.peers.routes);
+        let writes_chunk = matches!(task, Task::WriteChunk(_));
         // The owner may have stopped.
-        self.peers
-            .tasks
-            .spawn_blocking(move || drop(done.blocking_send(perform(task, &log, &snapshots, &routes))));
+        let job = move || drop(done.blocking_send(perform(task, &log, &snapshots, &routes)));
+        if writes_chunk {
+            self.peers.tasks.spawn_blocking(self.chunk_writes.append(job));
+        } else {
+            self.peers.tasks.spawn_blocking(job);
+        }
     }
 
     /// Logs a notice, and follows changes of the configuration.

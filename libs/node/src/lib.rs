@@ -13,6 +13,7 @@ pub mod keepalive;
 pub mod links;
 pub mod log;
 pub mod routes;
+mod sequence;
 pub mod snapshots;
 pub mod traffic;
 
