@@ -19,8 +19,9 @@ const MAX_STEP: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(super) struct Disks {
     is_full: bool,
-    /// Whether each peer has reported a full disk to the leader of an epoch, and when it last reported.
-    peers: BTreeMap<(Epoch, NodeId), (bool, Timestamp)>,
+    /// Whether each peer has reported a full disk to the leader of an epoch, and when it last reported. The
+    /// time is cleared when a full peer is removed, since the leader may then forget its report.
+    peers: BTreeMap<(Epoch, NodeId), (bool, Option<Timestamp>)>,
     /// The time of the previous step, and the promise after it.
     previous: (Timestamp, Option<Epoch>),
     /// When the leader that it followed in the previous step was last heard.
@@ -49,11 +50,14 @@ impl Disks {
                 Input::Persisted(_) => self.synced = now,
                 Input::Message { from, envelope } => {
                     if let PeerMessage::HeartbeatReply(reply) = &envelope.body {
-                        self.peers.insert((reply.epoch, *from), (reply.disk_full, now));
+                        self.peers.insert((reply.epoch, *from), (reply.disk_full, Some(now)));
                     }
                 }
                 _ => {}
             }
+        }
+        for (&(_, peer), (is_full, reported)) in &mut self.peers {
+            reported.take_if(|_| *is_full && members.member(peer).is_none());
         }
         let follows = status.role == NodeRole::Follower;
         let is_early = self.leader_heard.is_some_and(|heard| now.since(heard) < Duration::from_secs(1));
@@ -83,10 +87,17 @@ impl Disks {
         let replica = &process.replica;
         let (epoch, members) = (replica.status().promise, replica.configuration());
         let report = |voter| {
-            if voter == id { Some((self.is_full, now)) } else { self.peers.get(&(epoch, voter)).copied() }
+            if voter == id {
+                Some((self.is_full, Some(now)))
+            } else {
+                self.peers.get(&(epoch, voter)).copied()
+            }
         };
-        let is_full =
-            |voter| report(voter).filter(|&(_, at)| now.since(at) < silence).map(|(is_full, _)| is_full);
+        let is_full = |voter| {
+            report(voter)
+                .filter(|&(_, at)| at.is_some_and(|at| now.since(at) < silence))
+                .map(|(is_full, _)| is_full)
+        };
         if replica.refuses_growth() {
             let has_space = |voter| is_full(voter) == Some(false) && !replica.is_peer_stalled(voter);
             assert!(!members.is_quorum(has_space), "{id} refuses puts although a quorum has space");
