@@ -45,6 +45,7 @@ pub struct Replica<M: Machine> {
     role: Role,
     /// This node's knowledge as a follower. Some of it outlasts other roles.
     follower: Follower,
+    deferred: Option<entries::DeferredAppend<M>>,
     detector: FailureDetector,
     candidacy: Candidacy,
     puller: Puller,
@@ -74,6 +75,7 @@ impl<M: Machine> Replica<M> {
             core: Core::recover(me, recovered, machine, settings),
             role: Role::Follower,
             follower: Follower::default(),
+            deferred: None,
             detector: FailureDetector::default(),
             candidacy: Candidacy::default(),
             puller: Puller::default(),
@@ -105,7 +107,10 @@ impl<M: Machine> Replica<M> {
                 }
             }
             Input::Persisted(id) => self.core.persisted(id),
-            Input::Applied(version) => self.mark_applied(version),
+            Input::Applied(version) => {
+                self.mark_applied(version);
+                self.resume_appends();
+            }
             Input::Trimmed(base) => self.core.log.trim(base),
             Input::Elected { counter } => self.campaign(Epoch::new(counter, self.core.me)),
             Input::StepDown => self.step_down(StepDownReason::Requested),
@@ -193,7 +198,7 @@ impl<M: Machine> Replica<M> {
                 self.on_prepare(from, correlation, epoch, configuration);
             }
             PeerMessage::Vote(Vote::Write(append)) => {
-                self.on_append(from, correlation, append, VoteReply::Write);
+                self.on_append(from, correlation, append, |reply| VoteReply::Write(reply).into());
             }
             PeerMessage::VoteReply(VoteReply::Granted { epoch, last, committed }) => {
                 if let Role::Candidate(candidate) = &mut self.role {
@@ -211,7 +216,7 @@ impl<M: Machine> Replica<M> {
                 self.on_committed(from, epoch, committed);
             }
             PeerMessage::Propagate(Propagate::Entries(append)) => {
-                self.on_append(from, correlation, append, PropagateReply::Entries);
+                self.on_append(from, correlation, append, |reply| PropagateReply::Entries(reply).into());
             }
             PeerMessage::Propagate(Propagate::Restore { epoch }) => self.on_restore(from, epoch),
             PeerMessage::Propagate(Propagate::Fetch { epoch, after, resume, whole }) => {
@@ -318,6 +323,8 @@ impl<M: Machine> Replica<M> {
 
     fn peer_down(&mut self, node: NodeId) {
         self.core.links.remove(&node);
+        // It would count as a sign of life.
+        self.deferred.take_if(|deferred| deferred.from == node);
         if let Role::Leader(leader) = &mut self.role {
             leader.on_peer_down(node);
         }

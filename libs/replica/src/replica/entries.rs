@@ -13,16 +13,25 @@ use crate::log::is_valid_sequence;
 use crate::machine::Machine;
 
 /// Wraps the reply to an append as the reply to the message that brought it.
-type Wrap<R> = fn(AppendReply) -> R;
+type Wrap<P> = fn(AppendReply) -> PeerMessage<P>;
+
+/// The last append that arrived while the apply backlog was full. Its reply tells the leader to continue, or to
+/// retransmit the appends that were dropped before it. The leader's timeout can be a minute after a slow sync.
+pub(super) struct DeferredAppend<M: Machine> {
+    pub(super) from: NodeId,
+    correlation: u64,
+    append: Append<M::Payload>,
+    wrap: Wrap<M::Payload>,
+}
 
 impl<M: Machine> Replica<M> {
     /// Handles an append, which may be an empty probe.
-    pub(super) fn on_append<R: Into<PeerMessage<M::Payload>>>(
+    pub(super) fn on_append(
         &mut self,
         from: NodeId,
         correlation: u64,
         append: Append<M::Payload>,
-        wrap: Wrap<R>,
+        wrap: Wrap<M::Payload>,
     ) {
         let (epoch, committed) = (append.epoch, append.committed);
         if !self.core.is_credible(from, epoch) {
@@ -35,8 +44,12 @@ impl<M: Machine> Replica<M> {
         if mutant!(AcceptsBelowPromise => false, else epoch < self.core.promise) {
             return self.core.refuse_vote(from, correlation, epoch);
         }
-        if !self.follow(from, epoch) || self.puller.is_installing() || self.core.is_backlogged() {
+        if !self.follow(from, epoch) || self.puller.is_installing() {
             // The leader retransmits after a timeout.
+            return;
+        }
+        if self.core.is_backlogged() {
+            self.deferred = Some(DeferredAppend { from, correlation, append, wrap });
             return;
         }
         if self.core.contradicts_commit(&append.entries) {
@@ -49,13 +62,22 @@ impl<M: Machine> Replica<M> {
                 let durable = self.splice(previous, entries);
                 self.follower.matched = self.follower.matched.max(durable);
                 self.follow_commit(committed);
-                let reply = wrap(AppendReply::Accepted { epoch, durable }).into();
+                let reply = wrap(AppendReply::Accepted { epoch, durable });
                 self.core.answer_append(from, correlation, Some(durable), reply);
             }
             Err((at, hint)) => {
-                let reply = wrap(AppendReply::Diverged { epoch, at, hint }).into();
+                let reply = wrap(AppendReply::Diverged { epoch, at, hint });
                 self.core.answer_append(from, correlation, None, reply);
             }
+        }
+    }
+
+    /// Handles the deferred append once the backlog has room, as if the network had delayed it.
+    pub(super) fn resume_appends(&mut self) {
+        if let Some(DeferredAppend { from, correlation, append, wrap }) =
+            self.deferred.take_if(|_| !self.core.is_backlogged())
+        {
+            self.on_append(from, correlation, append, wrap);
         }
     }
 

@@ -116,6 +116,11 @@ impl Cluster {
         Self::begin(count, Settings { window_bytes: bytes, ..settings(None) })
     }
 
+    /// A cluster in which one entry that is not applied yet fills the backlog.
+    pub(crate) fn without_backlog(count: u64) -> Self {
+        Self::begin(count, Settings { backlog_bytes: 0, ..settings(None) })
+    }
+
     /// A cluster in which a long tick is a pause of the nodes.
     pub(crate) fn in_real_time(count: u64, election: Election) -> Self {
         Self::begin(count, Settings { election, own_pause: Settings::default().own_pause, ..settings(None) })

@@ -7,6 +7,7 @@
 //! ```text
 //! cluster 3 [comparing [10ms]] starts nodes 1 to 3, connected; their states are compared every second, or so often, or never
 //! cluster 3 with room for 4   all values are long, and as many of them may be under way as have 4 bytes
+//! cluster 3 without backlog   one entry that is not applied yet fills the backlog
 //! cluster 3 in real time [electing]
 //!                             a long `tick` is a pause of all nodes; the voters may elect by themselves
 //! wait 3000ms                 time passes in short ticks and messages arrive, but no log syncs; shows only notices
@@ -98,6 +99,7 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
         ["cluster", count, "with", "room", "for", bytes] => {
             *cluster = Cluster::with_room(number(count), usize::try_from(number(bytes)).expect("few bytes"));
         }
+        ["cluster", count, "without", "backlog"] => *cluster = Cluster::without_backlog(number(count)),
         ["cluster", count, "in", "real", "time"] => {
             *cluster = Cluster::in_real_time(number(count), Election::External);
         }
