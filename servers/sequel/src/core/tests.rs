@@ -233,6 +233,31 @@ fn a_database_that_lost_commits_catches_up_before_clients_are_served() {
 }
 
 #[test]
+fn sequences_are_restored_until_sessions_from_before_the_opening_are_fenced_off() {
+    let restores = |outputs: &[Output]| {
+        outputs.iter().find_map(|output| match output {
+            Output::Run(steps) => Some(matches!(steps.first(), Some(Step::Begin { restore: true, .. }))),
+            _ => None,
+        })
+    };
+    let mut core = Core::new(ME);
+    core.handle(0, Input::LogConnected);
+    core.handle(0, Input::Opened(Progress { position: 1, time: 3, ..Progress::default() }));
+    done(&mut core, Vec::new());
+    // An earlier process may have granted a turn that follows this barrier.
+    core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![Request::barrier()]) });
+    let outputs = core.handle(1_000_000, Input::Tick);
+    assert_eq!(steps(&outputs), "begin, finish 1-2 with 0 names, commit");
+    assert_eq!(restores(&outputs), Some(true));
+    done(&mut core, Vec::new());
+    let outputs = core.handle(0, Input::Found { number: 2, data: batch(8, 2, vec![write("a")]) });
+    assert_eq!(restores(&outputs), Some(true));
+    committed(&mut core, 2, &["a"]);
+    let outputs = core.handle(0, Input::Found { number: 3, data: batch(8, 3, vec![write("b")]) });
+    assert_eq!(restores(&outputs), Some(false), "the time has advanced");
+}
+
+#[test]
 fn an_in_doubt_commit_is_resolved_on_reconnect() {
     let cases = [(2, Some(Answer::Reply(reply("a")))), (3, Some(Answer::ResultLost)), (1, None)];
     for (position, expected) in cases {

@@ -57,6 +57,9 @@ pub(super) struct Applier {
     synced_at: i64,
     /// Whether sequences may have advanced without a commit.
     restore: bool,
+    /// The logical time at which the database was opened. Until it advances, a session that was granted a turn
+    /// earlier, even by another process, passes its fence, although that turn may not have been read yet.
+    opened_fence: i64,
     /// The number of further transactions that have savepoints.
     savepoint_transactions: u32,
     /// The transaction whose commit is in doubt.
@@ -171,6 +174,7 @@ impl Applier {
         // The response to the commit that passed it may have been lost.
         self.diverged = self.diverged.filter(|position| progress.position <= *position);
         self.stored = progress.position;
+        self.opened_fence = progress.time;
         self.progress = progress;
         self.unstored.clear();
         self.queue.clear();
@@ -272,8 +276,8 @@ impl Applier {
             durable,
             self.savepoint_transactions > 0,
         );
-        // A session whose turn was withdrawn can still draw numbers, which this commit must not store.
-        self.restore |= self.undecided_turn().is_some();
+        // A session whose turn was withdrawn or forgotten can still draw numbers, which this commit must not store.
+        self.restore |= self.undecided_turn().is_some() || time == self.opened_fence;
         let most = if self.stored < self.isolate_until.max(self.slow_until) { 1 } else { MAX_REQUESTS };
         while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)).cloned() {
             let batch = entry.batch.as_ref().filter(|batch| {
