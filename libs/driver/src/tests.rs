@@ -257,6 +257,21 @@ fn a_candidate_steps_down_if_a_chunk_hangs_but_not_if_all_are_slow() {
 }
 
 #[test]
+fn a_candidate_steps_down_if_its_snapshot_keeps_failing_after_the_first_chunk() {
+    let mut server = Server::new(3);
+    server.campaign(EARLIER);
+    for _ in 0..12 {
+        server.receive_chunk(Vec::new());
+        let next = Some(vec![1_u8].into());
+        server.driver.handle(server.at, Input::ChunkWritten { snapshot: EARLIER, next });
+        server.receive_chunk(vec![1]);
+        server.driver.handle(server.at, Input::ChunkRejected { snapshot: EARLIER });
+        server.tick(10, true).unwrap();
+    }
+    assert!(server.follows() && server.abstains());
+}
+
+#[test]
 fn a_candidate_steps_down_during_a_long_installation_and_completes_it() {
     let mut server = Server::new(3);
     server.campaign(EARLIER);

@@ -32,8 +32,11 @@ struct Pull {
     unanswered: u32,
     /// Whether a chunk could not be stored since the last fetch.
     rejected: bool,
-    /// Since when the disk owes a chunk or the installation. A rejected chunk stays owed.
+    /// Since when the disk owes a chunk or the installation.
     storing_since: Option<Timestamp>,
+    /// When the first chunk was submitted that could not be stored. Later chunks are no proof of progress: a
+    /// snapshot that does not fit fails at the same place each time.
+    failing_since: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,6 +91,7 @@ impl Pull {
             unanswered: 0,
             rejected: false,
             storing_since: None,
+            failing_since: None,
         }
     }
 }
@@ -111,11 +115,11 @@ impl Puller {
         self.pull.as_ref().is_some_and(|pull| pull.phase == Phase::Installing)
     }
 
-    /// How long the current step of a snapshot has been waiting for the disk.
+    /// How long the current step of a snapshot has been waiting for the disk, or the time since its first failure.
     pub(crate) fn waiting(&self, now: Timestamp) -> Duration {
         self.pull
             .as_ref()
-            .and_then(|pull| pull.storing_since)
+            .and_then(|pull| pull.failing_since.or(pull.storing_since))
             .map_or(Duration::ZERO, |since| now.since(since))
     }
 
@@ -222,7 +226,7 @@ impl Puller {
         }
         pull.unanswered = 0;
         pull.position = Some(chunk.position.clone());
-        pull.storing_since = pull.storing_since.or(Some(core.now));
+        pull.storing_since = Some(core.now);
         self.chunks.submitted += 1;
         pull.phase = Phase::Writing(self.chunks.submitted);
         core.out.effects.tasks.push(Task::WriteChunk(chunk));
@@ -258,6 +262,7 @@ impl Puller {
             pull.position = None;
             pull.phase = Phase::Asking;
             pull.rejected = true;
+            pull.failing_since = pull.failing_since.or(pull.storing_since);
         }
     }
 
