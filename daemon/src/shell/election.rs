@@ -163,9 +163,11 @@ impl Election {
                 None
             }
             // While ZooKeeper is unavailable, no successor could be elected, and a degraded leader is better
-            // than none. If this node was re-elected after stepping down, the nodes with more space are not
+            // than none. If this node was re-elected after stepping down, the nodes with better disks are not
             // taking over, and each further attempt would cost an election.
-            Notice::Degraded(Degraded::DiskFull) if self.node.health.stepped_down_within(RESIGN_COOLDOWN) => {
+            Notice::Degraded(Degraded::DiskFull | Degraded::LogUnreadable)
+                if self.node.health.stepped_down_within(RESIGN_COOLDOWN) =>
+            {
                 None
             }
             // The nodes' own keepers are available wherever a quorum is, even if this node does not reach them.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId, Version, frame};
-use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered};
+use quorumkv_replica::{LogRead, LogRecord, Outgoing, PersistId, Recovered};
 use quorumkv_wal as wal;
 use thiserror::Error;
 
@@ -388,6 +388,18 @@ pub fn read_entries<P: Payload>(
         Ok(Arc::new(Entry { id: entry_id(entry.mark), body }))
     };
     reader.read(from.get(), max_bytes)?.into_iter().map(decode).collect()
+}
+
+/// Reads entries for another member. A failure is logged, and yields none.
+#[must_use]
+pub fn read_for_peer<P: Payload>(reader: &wal::Reader, read: &LogRead) -> Vec<Arc<Entry<P>>> {
+    read_entries(reader, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
+        // After a trim, the member gets a snapshot instead.
+        if !matches!(error, ReadEntriesError::Read(wal::ReadError::Trimmed { .. })) {
+            tracing::warn!(to = %read.to, "cannot read entries for a member that lags: {error}");
+        }
+        Vec::new()
+    })
 }
 
 /// Converts a record to the log's representation.

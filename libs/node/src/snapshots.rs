@@ -10,7 +10,7 @@ use quorumkv_protocol::{EntryId, NodeId};
 use quorumkv_replica::{Input, Outgoing, Task};
 use quorumkv_wal as wal;
 
-use crate::log::read_entries;
+use crate::log::read_for_peer;
 use crate::routes::Routes;
 
 /// A server's snapshot files. All methods block.
@@ -66,10 +66,7 @@ pub(crate) fn perform<P: Payload, T: Snapshots>(
 ) -> TaskResult<P, T::Installed> {
     match task {
         Task::ReadLog(read) => {
-            let entries = read_entries(log, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
-                tracing::debug!(to = %read.to, "cannot read entries from the log: {error}");
-                Vec::new()
-            });
+            let entries = read_for_peer(log, &read);
             TaskResult::Input(Input::LogRead { read, entries })
         }
         Task::ServeChunk { to, correlation, epoch, resume } => {

@@ -107,6 +107,7 @@ impl Progress {
 
     /// Starts probing after `here`.
     pub(crate) fn probe_after(&mut self, here: EntryId) {
+        self.unreadable_since = None;
         self.next = here.version.next();
         self.phase = Phase::Probing { sent: None };
         self.forget_in_flight();
@@ -202,6 +203,7 @@ impl Progress {
 
     /// Appends that were sent and not answered may be lost.
     pub(crate) fn disconnected(&mut self) {
+        self.unreadable_since = None;
         match &mut self.phase {
             Phase::Streaming => {
                 mutant!(LostAppendsNotResent => return self.forget_in_flight());

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorumkv_node::log::read_for_peer;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
 use quorumkv_protocol::{EntryId, NodeId, Version};
-use quorumkv_replica::{Effects, Input, LogPurpose, LogRead, Notice, Outgoing, Status, Task};
+use quorumkv_replica::{Effects, Input, LogRead, Notice, Outgoing, Status, Task};
 
 use super::Owner;
-use crate::apply::{Job, read_entries};
+use crate::apply::Job;
 use crate::fatal::die;
 use crate::node::unstarted::is_unstarted;
 use crate::node::{Configurations, Done};
@@ -150,14 +151,7 @@ impl Owner {
     fn read_log(&self, read: LogRead) {
         let (reader, done) = (self.log.reader(), self.done.clone());
         self.node.tasks.spawn_blocking(move || {
-            let entries = read_entries(&reader, read.from, read.max_bytes as u64).unwrap_or_else(|error| {
-                let purpose = match read.purpose {
-                    LogPurpose::Stream { .. } => "stream",
-                    LogPurpose::Fetch { .. } => "serve",
-                };
-                tracing::debug!(to = %read.to, "cannot {purpose} entries from the log: {error}");
-                Vec::new()
-            });
+            let entries = read_for_peer(&reader, &read);
             let _ = done.send(Done::LogRead { read, entries });
         });
     }
