@@ -132,7 +132,10 @@ impl<M: Machine> Replica<M> {
                 self.puller.chunk_written(&mut self.core, snapshot, next);
             }
             Input::ChunkRejected { .. } => self.puller.chunk_rejected(),
-            Input::Installed { snapshot } => self.installed(snapshot),
+            Input::Installed { snapshot } => {
+                self.installed(snapshot);
+                self.resume_appends();
+            }
             Input::Digested { epoch, round, digest, next } => self.digested(epoch, round, digest, next),
             Input::StateDamaged => self.core.integrity.found(Damage::Unreadable),
         }

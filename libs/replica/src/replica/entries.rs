@@ -15,7 +15,7 @@ use crate::machine::Machine;
 /// Wraps the reply to an append as the reply to the message that brought it.
 type Wrap<P> = fn(AppendReply) -> PeerMessage<P>;
 
-/// The last append that arrived while the apply backlog was full. Its reply tells the leader to continue, or to
+/// The last append that arrived while this node could take none. Its reply tells the leader to continue, or to
 /// retransmit the appends that were dropped before it. The leader's timeout can be a minute after a slow sync.
 pub(super) struct DeferredAppend<M: Machine> {
     pub(super) from: NodeId,
@@ -44,11 +44,10 @@ impl<M: Machine> Replica<M> {
         if mutant!(AcceptsBelowPromise => false, else epoch < self.core.promise) {
             return self.core.refuse_vote(from, correlation, epoch);
         }
-        if !self.follow(from, epoch) || self.puller.is_installing() {
-            // The leader retransmits after a timeout.
+        if !self.follow(from, epoch) {
             return;
         }
-        if self.core.is_backlogged() {
+        if self.defers_appends() {
             self.deferred = Some(DeferredAppend { from, correlation, append, wrap });
             return;
         }
@@ -72,10 +71,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Handles the deferred append once the backlog has room, as if the network had delayed it.
+    fn defers_appends(&self) -> bool {
+        self.puller.is_installing() || self.core.is_backlogged()
+    }
+
+    /// Handles the deferred append once that is possible, as if the network had delayed it.
     pub(super) fn resume_appends(&mut self) {
-        if let Some(DeferredAppend { from, correlation, append, wrap }) =
-            self.deferred.take_if(|_| !self.core.is_backlogged())
+        if !self.defers_appends()
+            && let Some(DeferredAppend { from, correlation, append, wrap }) = self.deferred.take()
         {
             self.on_append(from, correlation, append, wrap);
         }
