@@ -110,7 +110,7 @@ pub(crate) struct ChangeOptions {
     pub(crate) force: bool,
     /// The timeout for a node to catch up.
     pub(crate) wait: Duration,
-    /// The timeout for other changes to finish.
+    /// The timeout for other changes to finish, and for a new node to find its cluster.
     pub(crate) max_wait: Duration,
 }
 

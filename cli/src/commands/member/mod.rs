@@ -23,8 +23,11 @@ use watch::{Goal, watch};
 /// The delay before retrying a change that was blocked by another one.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The timeout for a node to identify itself. It may have just started.
+/// The timeout for a node to identify itself.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout for a new node to open its port, which follows several syncs. A mistyped address costs as long.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(client: &Client, task: MemberTask, output: &mut Output) -> Result<(), Failure> {
     let cluster = Cluster { client, members: client.members().await? };
@@ -63,7 +66,7 @@ impl Cluster<'_> {
         how: ChangeOptions,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        let new = self.joining_node(address).await?;
+        let new = self.joining_node(address, how).await?;
         let voters = self.voters() + usize::from(!learner);
         let what = if learner { "a learner" } else { "a voter" };
         if let Some(known) = self.members.members.iter().find(|known| known.member.node == new.node) {
@@ -123,7 +126,7 @@ impl Cluster<'_> {
         output: &mut Output,
     ) -> Result<(), Failure> {
         let old = self.find(old)?;
-        let new = self.joining_node(new).await?;
+        let new = self.joining_node(new, how).await?;
         let change = Change::Replace { old: old.member.node, new: new.clone() };
         if how.dry_run {
             self.client.may_change(change, how.force).await.map_err(failure)?;
@@ -192,13 +195,16 @@ impl Cluster<'_> {
     }
 
     /// The node at an address that can become a member of this cluster.
-    async fn joining_node(&self, address: &Endpoint) -> Result<Member, Failure> {
+    async fn joining_node(&self, address: &Endpoint, how: ChangeOptions) -> Result<Member, Failure> {
         let is_here = |known: &&MemberStatus| known.member.address == address.as_str();
-        let until = Instant::now() + PROBE_TIMEOUT;
+        let (began, timeout) = (Instant::now(), how.max_wait.max(PROBE_TIMEOUT));
         let status = loop {
             match self.client.with_timeout(PROBE_TIMEOUT).status(address.as_str()).await {
                 Ok(status) if status.cluster.is_some() => break status,
-                Ok(_) | Err(NodeError::Unreachable(_)) if Instant::now() < until => sleep(PAUSE).await,
+                Ok(_) if began.elapsed() < timeout => sleep(PAUSE).await,
+                Err(NodeError::Unreachable(_)) if began.elapsed() < timeout.min(START_TIMEOUT) => {
+                    sleep(PAUSE).await;
+                }
                 Ok(status) => break status,
                 Err(error) => return Err(unreachable_node(address, &error)),
             }

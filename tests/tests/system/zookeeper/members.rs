@@ -1,6 +1,7 @@
 //! Membership changes while the cluster serves.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Members, NodeId};
@@ -259,6 +260,23 @@ async fn a_copy_of_a_data_directory_is_refused() -> Result<()> {
     ensure!(ended.code() == Some(DUPLICATE), "it exited with {ended}");
     cluster.wait_ready().await?;
     wait_voters(&cluster, &[1, 2, 3]).await?;
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_still_starting_is_awaited_until_the_timeout() -> Result<()> {
+    let cluster = Cluster::builder().nodes(1).spares(2).start_with_zookeeper().await?;
+    cluster.start_node_with(1, |arguments| {
+        arguments.retain(|argument| !argument.starts_with("--zookeeper="));
+        arguments.push(format!("--zookeeper={}", cluster.endpoint(2)));
+    })?;
+    wait_until(WAIT_TIMEOUT, "it answers", async || cluster.status(1).await).await?;
+    let began = Instant::now();
+    let output = cluster.kvctl(&["member", "add", cluster.endpoint(1), "--timeout", "5s"]).await?;
+    let text = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(4) && text.contains("has not joined a cluster yet"), "{text}");
+    ensure!(began.elapsed() >= Duration::from_secs(5), "kvctl gave up after {:?}", began.elapsed());
+    cluster.kill(1)?;
     Ok(cluster.end().await?)
 }
 
