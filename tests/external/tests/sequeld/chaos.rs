@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,6 +20,12 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use super::operator::{sequeld, text};
 
 const CLIENTS: u32 = 8;
+
+/// A run with no more acknowledged writes than this shows too little.
+const TOO_FEW_WRITES: usize = 100;
+
+/// How much longer the faults continue until there are enough. On a busy machine, restarts take most of the time.
+const MAX_EXTENSION: Duration = Duration::from_secs(300);
 
 /// How long a client waits for an answer. The server answers after 30 s at the latest.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -64,7 +70,7 @@ async fn execute(client: &Client, sql: &str, is_open: bool) -> Result<(), tokio_
 }
 
 /// Writes one row after the other, each through some server.
-async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
+async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>, done: Arc<AtomicUsize>) -> Fates {
     let mut rng = Rng::with_seed(name.into());
     let (mut fates, mut number, mut client) = (Fates::new(), 0, None);
     while !ended.load(Ordering::Relaxed) {
@@ -94,6 +100,7 @@ async fn write(name: u32, ports: Vec<u16>, ended: Arc<AtomicBool>) -> Fates {
         if fate == Fate::Unknown || fate == Fate::Refused && is_open {
             client = None;
         }
+        done.fetch_add(usize::from(fate == Fate::Done), Ordering::Relaxed);
         fates.insert((name, number), fate);
     }
     fates
@@ -162,16 +169,18 @@ fn chaos(kind: Kind, zookeeper: Option<&ZooKeeper>) -> Result<()> {
             .await
             .map_err(anyhow::Error::from)
     })?;
-    let ended = Arc::new(AtomicBool::new(false));
+    let (ended, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let mut clients = JoinSet::new();
     for name in 0..CLIENTS {
-        clients.spawn_on(write(name, ports.clone(), Arc::clone(&ended)), runtime.handle());
+        clients.spawn_on(write(name, ports.clone(), Arc::clone(&ended), Arc::clone(&done)), runtime.handle());
     }
     let mut rng = Rng::new();
     println!("seed {}", rng.get_seed());
     let begun = Instant::now();
     let mut faults = 0;
-    while begun.elapsed() < duration() {
+    let extension =
+        || if done.load(Ordering::Relaxed) > TOO_FEW_WRITES { Duration::ZERO } else { MAX_EXTENSION };
+    while begun.elapsed() < duration() + extension() {
         thread::sleep(Duration::from_millis(rng.u64(100..1_500)));
         for at in 0..3 {
             servers.check_running(at)?;
@@ -226,7 +235,7 @@ fn check(fates: &Fates, found: &[Vec<Vec<String>>]) -> Result<()> {
         ensure!(right, "write {write:?} is {fate:?}, and stands {times} times");
     }
     let done = fates.values().filter(|fate| **fate == Fate::Done).count();
-    ensure!(done > 100, "hardly anything was written");
+    ensure!(done > TOO_FEW_WRITES, "hardly anything was written");
     Ok(())
 }
 
