@@ -37,6 +37,8 @@ x-kvd: &kvd
     KVD_DATA_DIR: /data
     KVD_CLUSTER_SIZE: 3
     KVD_ZOOKEEPER: keeper1:2181,keeper2:2181,keeper3:2181
+    # For `docker compose exec kv1 kvctl`, where the published ports do not exist.
+    KVCTL_ENDPOINTS: kv1:5000,kv2:5000,kv3:5000
   depends_on: [keeper1, keeper2, keeper3]
   healthcheck:
     test: wget -q -O /dev/null http://127.0.0.1:5080/health/ready

@@ -16,6 +16,8 @@ x-kvd: &kvd
     KVD_ADMIN_PORT: 5080
     KVD_DATA_DIR: /data
     KVD_PEERS: kv1,kv2,kv3
+    # For `docker compose exec kv1 kvctl`, where the published ports do not exist.
+    KVCTL_ENDPOINTS: kv1:5000,kv2:5000,kv3:5000
   healthcheck:
     test: wget -q -O /dev/null http://127.0.0.1:5080/health/ready
     interval: 5s

@@ -35,6 +35,8 @@ x-kvd: &kvd
     KVD_DATA_DIR: /data
     KVD_CLUSTER_SIZE: 3
     KVD_ZOOKEEPER: zk1:2181,zk2:2181,zk3:2181
+    # For `docker compose exec kv1 kvctl`, where the published ports do not exist.
+    KVCTL_ENDPOINTS: kv1:5000,kv2:5000,kv3:5000
   # A node keeps trying until ZooKeeper answers, so it need not wait for it to be healthy.
   depends_on: [zk1, zk2, zk3]
   healthcheck:
