@@ -38,7 +38,8 @@ pub(crate) fn render(command: &Command, program: &str) -> io::Result<Vec<u8>> {
     }
     end.text([roman(format!("{MANUAL}/README.md"))]);
     end.to_writer(&mut page)?;
-    Ok(page)
+    // Outside a UTF-8 locale, as in most containers, man drops an ellipsis. `\&` keeps a leading dot text.
+    Ok(String::from_utf8_lossy(&page).replace('…', r"\&...").into_bytes())
 }
 
 /// Adds the text that ends `--help`. Its indented lines are commands or tables, which `clap_mangen` would

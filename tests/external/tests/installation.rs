@@ -74,7 +74,7 @@ fn dpkg(root: &Path) -> Command {
     dpkg
 }
 
-/// The program and each command in its help have a page, which groff formats without a warning.
+/// The program and each command in its help have a page, which groff formats as ASCII without a warning.
 fn check_man_pages(root: &Path, program: &str) -> Result<()> {
     let help = run(Command::new(root.join("usr/bin").join(program)).arg("--help"))?;
     let list = help.split_once("\nCommands:\n").context("the help lists no commands")?.1;
@@ -83,7 +83,7 @@ fn check_man_pages(root: &Path, program: &str) -> Result<()> {
     let commands = commands.filter(|command| !["", "help"].contains(command));
     let names = [program.to_owned()].into_iter().chain(commands.map(|name| format!("{program}-{name}")));
     let mut format = Command::new("bash");
-    format.args(["-o", "pipefail", "-c", r#"zcat "$@" | groff -k -man -Tutf8 -P-cbou -wmac 2>&1"#, "-"]);
+    format.args(["-o", "pipefail", "-c", r#"zcat "$@" | groff -k -man -Tascii -P-cbou -wmac 2>&1"#, "-"]);
     format.args(names.map(|name| format!("{name}.1.gz"))).current_dir(root.join("usr/share/man/man1"));
     let text = run(&mut format)?;
     ensure!(!text.contains("troff:"), "{text}");
