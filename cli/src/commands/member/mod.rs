@@ -7,6 +7,7 @@ mod watch;
 
 use std::time::Duration;
 
+use indicatif::ProgressBar;
 use quorumkv_client::{
     Change, ChangeError, ChangeRefusal, Client, Endpoint, ErrorCode, Member, MemberStatus, Members,
     NodeError, NodeId, NodeStatus, Written,
@@ -198,6 +199,8 @@ impl Cluster<'_> {
     async fn joining_node(&self, address: &Endpoint, how: ChangeOptions) -> Result<Member, Failure> {
         let is_here = |known: &&MemberStatus| known.member.address == address.as_str();
         let (began, timeout) = (Instant::now(), how.max_wait.max(PROBE_TIMEOUT));
+        let spinner = ProgressBar::new_spinner().with_message(format!("waiting for {address} to start"));
+        spinner.enable_steady_tick(PAUSE);
         let status = loop {
             match self.client.with_timeout(PROBE_TIMEOUT).status(address.as_str()).await {
                 Ok(status) if status.cluster.is_some() => break status,
