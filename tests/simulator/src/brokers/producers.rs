@@ -16,8 +16,9 @@ use super::retention::timestamp;
 use super::world::World;
 use crate::cluster::Cluster;
 
-/// Maximum number of unacknowledged records, as in Kafka's clients.
-const MAX_IN_FLIGHT: usize = 5;
+/// Maximum number of records from the oldest unacknowledged one on, as in Kafka's clients. Responses may overtake
+/// each other here, unlike on a connection, so counting only the unacknowledged ones would exceed what a broker remembers.
+const MAX_IN_FLIGHT: i32 = 5;
 
 /// The header prefix in which the broker sets the offset and the leader epoch.
 const BROKER_FIELD_BYTES: usize = 16;
@@ -105,7 +106,7 @@ impl World {
         let (now, is_compacted) = (self.now, self.is_compacted);
         let producer = self.producer(name);
         for _ in 0..more {
-            if producer.pending.len() < MAX_IN_FLIGHT {
+            if producer.pending.front().is_none_or(|oldest| producer.next - oldest.number < MAX_IN_FLIGHT) {
                 let (number, record) = (producer.next, producer.record(name, now, is_compacted));
                 let pending = Pending { number, record, is_sent: false, was_sent_before: false };
                 producer.pending.push_back(pending);
