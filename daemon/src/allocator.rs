@@ -42,13 +42,13 @@ unsafe extern "C" {
     safe fn mi_option_get(option: c_int) -> c_long;
 }
 
-/// Call this before any thread is started. `MIMALLOC_PURGE_DELAY` takes precedence.
+/// Call this before any thread is started. `MIMALLOC_PURGE_DELAY` overrides the delay, but not the collections.
 pub fn tune() {
     mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS);
     mi_register_deferred_free(collect_if_due, ptr::null_mut());
 }
 
-/// Returns this thread's free memory to the system. The purge delay alone does not: it restarts for a whole segment of
+/// Returns the free memory of this thread and of the shared arenas. The purge delay restarts for a whole segment of
 /// 32 MiB whenever a part of that is reused, so it never ends under a steady load.
 extern "C" fn collect_if_due(force: bool, _: c_ulonglong, _: *mut c_void) {
     let (now, due) = (Instant::now(), NEXT_COLLECTION.get());
