@@ -5,6 +5,7 @@ import math
 import os
 import re
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 from measure import MIB, disk_use, number_after, sample
@@ -35,7 +36,7 @@ class Sampler:
         taken = {
             "memory_mib": usage["memory"] / MIB,
             "disk_mib": disk_use(self.data) / MIB,
-            "files": len(list((process / "fd").iterdir())),
+            **open_files(process),
             "threads": number_after("Threads:", process / "status"),
             "p99_ms": 1000 * quantile(0.99, recent),
             "requests": recent[math.inf],
@@ -51,6 +52,20 @@ class Sampler:
         with HTTP.open(self.url, timeout=60) as response:
             series = re.findall(r"^(kvd_\S+) (\S+)$", response.read().decode(), re.MULTILINE)
         return {name: float(value) for name, value in series}
+
+
+def open_files(process: Path) -> Sample:
+    """Only their total is judged. The kinds tell a leak from a state that has more tables."""
+    targets = []
+    for descriptor in (process / "fd").iterdir():
+        with suppress(FileNotFoundError):
+            targets.append(os.readlink(descriptor))
+    return {
+        "files": len(targets),
+        "tables": sum(target.endswith(".table") for target in targets),
+        "sockets": sum(target.startswith("socket:") for target in targets),
+        "deleted_files": sum(target.endswith(" (deleted)") for target in targets),
+    }
 
 
 def request_buckets(metrics: dict[str, float]) -> Counter[float]:

@@ -3,6 +3,7 @@
 import base64
 import itertools
 import math
+import socket
 import tempfile
 import unittest
 from pathlib import Path
@@ -14,7 +15,13 @@ from soak_cluster import check_caches, check_pace
 from soak_ledger import PREFIX, UPDATES_PER_SECOND, Ledger, LostError
 from soak_levels import LOAD, MEASURES, objections
 from soak_plot import draw
-from soak_samples import append_samples, quantile, read_samples, request_buckets
+from soak_samples import (
+    append_samples,
+    open_files,
+    quantile,
+    read_samples,
+    request_buckets,
+)
 
 
 def hour(column="load", curve=lambda _: 1):
@@ -71,6 +78,13 @@ class Samples(unittest.TestCase):
 
     def test_a_node_without_requests_has_no_latency(self):
         self.assertRaises(ValueError, quantile, 0.99, {1.0: 0, math.inf: 0})
+
+    def test_open_files_are_counted_by_kind(self):
+        before = open_files(Path("/proc/self"))
+        with tempfile.TemporaryDirectory() as folder, socket.socket(), Path(folder, "1.table").open("w"), Path(folder, "2.table").open("w"):
+            Path(folder, "2.table").unlink()
+            added = {kind: count - before[kind] for kind, count in open_files(Path("/proc/self")).items()}
+        self.assertEqual(added, {"files": 3, "tables": 1, "sockets": 1, "deleted_files": 1})
 
     def test_saved_samples_are_read_back_and_drawn(self):
         with tempfile.TemporaryDirectory() as folder:
