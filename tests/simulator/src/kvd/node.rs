@@ -284,7 +284,8 @@ impl World {
         self.invariants.observe(id, &self.nodes, &self.plan.settings);
         if let Some(moment) = moment {
             self.invariants.observe_applications(id, &self.nodes, &effects.log, moment);
-            self.invariants.observe_disks(id, &self.nodes[&id], now, &inbox, &self.plan.settings);
+            let node = &self.nodes[&id];
+            self.invariants.observe_disks(id, node, now, &inbox, &effects.log, &self.plan.settings);
         }
         self.execute(id, effects);
     }

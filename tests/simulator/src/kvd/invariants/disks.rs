@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::peer::PeerMessage;
 use quorumkv_protocol::{Epoch, NodeId};
-use quorumkv_replica::{Input, Settings, Timestamp};
+use quorumkv_replica::{Input, LogRecord, Settings, Timestamp};
 
 use crate::kvd::node::{Node, Process};
 
@@ -31,13 +31,15 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Checks a step. Returns whether the node may have learned that no quorum has space.
+    /// Checks a step, whose `log` records are not written yet. Returns whether the node may have learned that
+    /// no quorum has space.
     pub(super) fn observe(
         &mut self,
         id: NodeId,
         node: &Node,
         now: Timestamp,
         inputs: &[Input],
+        log: &[LogRecord],
         settings: &Settings,
     ) -> bool {
         let process = node.process.as_ref().expect("it was awake");
@@ -70,7 +72,8 @@ impl Disks {
             && self.leader_heard.is_some_and(|heard| now.since(heard) < settings.quorum_silence / 2);
         // The base of an installed snapshot needs no sync.
         let durable = node.disk.synced.last().version.max(node.disk.written.base.version);
-        if !is_steady || durable >= status.committed {
+        let resets_log = log.iter().any(|record| matches!(record, LogRecord::Base(_)));
+        if !is_steady || resets_log || durable >= status.committed {
             self.synced = now;
         }
         let waited = now.since(self.synced);

@@ -153,9 +153,10 @@ impl Invariants {
         node: &Node,
         now: Timestamp,
         inputs: &[Input],
+        log: &[LogRecord],
         settings: &Settings,
     ) {
-        if self.disks.entry(id).or_default().observe(id, node, now, inputs, settings) {
+        if self.disks.entry(id).or_default().observe(id, node, now, inputs, log, settings) {
             self.retention.ran_out_of_space(settings.negligible_history_bytes);
         }
     }
