@@ -4,6 +4,8 @@ import io
 import math
 import multiprocessing
 import os
+import signal
+import subprocess
 import tempfile
 import tomllib
 import unittest
@@ -113,6 +115,15 @@ class Campaigns(unittest.TestCase):
     def test_a_merge_conflict_is_explained(self):
         self.ledger.path.write_text("<<<<<<< HEAD\n")
         self.assertRaisesRegex(SystemExit, "merge conflict", self.ledger.read, "a")
+
+
+class Command(unittest.TestCase):
+    def test_a_closed_pipe_ends_the_report_quietly(self):
+        reader, writer = os.pipe()
+        os.close(reader)
+        self.addCleanup(os.close, writer)
+        ended = subprocess.run([ROOT / "scripts/prove"], stdout=writer, stderr=subprocess.PIPE, text=True, check=False)
+        self.assertEqual((ended.returncode, ended.stderr), (-signal.SIGPIPE, ""))
 
 
 class Versions(unittest.TestCase):
