@@ -13,8 +13,8 @@ const RETRY: u64 = 20_000;
 pub(super) struct ForwardingLink {
     from: NodeId,
     to: NodeId,
-    /// The number that the leader assigned.
-    number: Option<u32>,
+    /// The incarnation of the leader that accepted it, and the number that it assigned.
+    accepted: Option<(u64, u32)>,
     /// Whether the follower knows that it is open.
     is_open: bool,
     /// The arrival time of the last message in each direction.
@@ -37,7 +37,7 @@ impl World {
         self.link_names += 1;
         let (name, arrival) = (self.link_names, [0; 2]);
         self.links
-            .insert(name, ForwardingLink { from, to, number: None, is_open: false, arrival, broken: None });
+            .insert(name, ForwardingLink { from, to, accepted: None, is_open: false, arrival, broken: None });
         self.transmit(name, 0, LinkMessage::Open);
     }
 
@@ -88,7 +88,7 @@ impl World {
 
     pub(super) fn on_link_message(&mut self, name: u64, message: LinkMessage) {
         let Some(link) = self.links.get(&name) else { return };
-        let (from, to, number) = (link.from, link.to, link.number);
+        let (from, to, accepted) = (link.from, link.to, link.accepted);
         let is_for_leader = matches!(message, LinkMessage::Open | LinkMessage::Forwards(_));
         if link.broken.is_some_and(|end| !is_for_leader || self.now > end) {
             return;
@@ -100,7 +100,8 @@ impl World {
                     return self.break_link(name);
                 };
                 process.links.insert(number, name);
-                self.links.get_mut(&name).expect("it was there").number = Some(number);
+                let incarnation = self.server(to).incarnation;
+                self.links.get_mut(&name).expect("it was there").accepted = Some((incarnation, number));
                 self.transmit(name, 1, LinkMessage::Welcome(epoch, number));
             }
             LinkMessage::Welcome(epoch, number) => {
@@ -109,7 +110,8 @@ impl World {
                 self.handle_keeper_input(from, Input::LinkOpened(epoch, number));
             }
             LinkMessage::Forwards(forwards) => {
-                let Some(number) = number else { return };
+                // A connection dies with its process, and the next one assigns the same numbers again.
+                let Some((_, number)) = accepted.filter(|&(of, _)| self.lives(to, of)) else { return };
                 for forward in forwards {
                     self.handle_keeper_input(to, Input::Forwarded(number, forward));
                 }
