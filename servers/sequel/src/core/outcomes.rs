@@ -215,13 +215,15 @@ impl Records {
     }
 
     /// Compares batches that were executed at the time `since` with their records, and reads or proposes those
-    /// that are missing. `has_client` says whether a write of this server waits for them.
+    /// that are missing. `has_client` says whether a write of this server waits for them. `queued` are the
+    /// senders of the writes after them.
     pub(super) fn check(
         &mut self,
         now: i64,
         since: i64,
         batches: &[Executed<'_>],
         has_client: bool,
+        queued: impl Iterator<Item = u64>,
         outputs: &mut Vec<Output>,
     ) -> Check {
         let divergence = batches.iter().find_map(|batch| batch.divergence(self.known.get(&batch.position)?));
@@ -238,7 +240,10 @@ impl Records {
         }
         self.late.retain(|_, until| now < *until);
         if now - since >= SENDER_TIMEOUT {
-            self.late.insert(first.sender, now + LATE_FOR);
+            // Any server with a waiting write would have proposed, so all of them are late. Otherwise each dead
+            // one would add a timeout of its own.
+            let senders = missing.iter().map(|batch| batch.sender).chain(queued);
+            self.late.extend(senders.map(|sender| (sender, now + LATE_FOR)));
         }
         if !self.outvoted && (has_client || self.late.contains_key(&first.sender)) {
             self.proposing = true;

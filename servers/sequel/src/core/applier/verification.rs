@@ -51,7 +51,9 @@ impl Applier {
         let check = if mutant!(ReplayIgnoresOutcomes => self.queue.len() > 8, else false) {
             Check::Matches
         } else if sequencer.is_connected() {
-            self.records.check(now, since, &transaction.executed(), sequencer.has_writes(), outputs)
+            let batches = self.queue.iter().filter_map(|entry| entry.batch.as_ref());
+            let queued = batches.filter(|batch| batch.has_writes()).map(|batch| batch.sender);
+            self.records.check(now, since, &transaction.executed(), sequencer.has_writes(), queued, outputs)
         } else {
             Check::Pending
         };

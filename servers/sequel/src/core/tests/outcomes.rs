@@ -70,6 +70,30 @@ fn a_server_waits_for_the_sender_and_an_outvoted_one_never_decides() {
 }
 
 #[test]
+fn dead_senders_share_one_timeout_and_a_later_sender_is_awaited() {
+    let mut core = serving();
+    let found = |number, sender| Input::Found { number, data: batch(sender, 1, vec![write("a")]) };
+    // Senders 8 and 9 share a transaction, and 10 is queued behind it.
+    core.handle(0, found(2, 9));
+    core.handle(0, found(1, 8));
+    core.handle(0, found(3, 10));
+    done(&mut core, vec![executed("a"), executed("a")]);
+    core.handle(1_000_000, Input::Tick);
+    assert_eq!(proposed(&core.handle(2_000_000, Input::Tick)), [1, 2]);
+
+    let mut commit_and_execute_next = |positions: &[u64], next| {
+        core.handle(0, Input::Proposed(positions.iter().map(|at| (*at, vec!["a".to_owned()])).collect()));
+        done(&mut core, Vec::new());
+        core.handle(0, next);
+        proposed(&done(&mut core, vec![executed("a")]))
+    };
+    assert_eq!(commit_and_execute_next(&[1, 2], Input::Tick), [3]);
+    let second_of_nine = Input::Found { number: 4, data: batch(9, 2, vec![write("a")]) };
+    assert_eq!(commit_and_execute_next(&[3], second_of_nine), [4]);
+    assert_eq!(commit_and_execute_next(&[4], found(5, 11)), [0; 0]);
+}
+
+#[test]
 fn a_server_stops_exactly_at_the_write_that_diverges_and_continues_after_a_repair() {
     let mut core = serving();
     core.handle(0, Input::Found { number: 2, data: batch(8, 2, vec![write("b")]) });
