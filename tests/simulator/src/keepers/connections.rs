@@ -18,6 +18,8 @@ pub(super) struct ClientConnection {
     /// Whether the client's packets are dropped, although it still receives the server's.
     is_silenced: bool,
     is_closed: bool,
+    /// Whether its server may close it without a fault.
+    is_excused: bool,
 }
 
 impl World {
@@ -27,10 +29,18 @@ impl World {
         self.connection_names += 1;
         let name = ConnectionId(self.connection_names);
         let incarnation = self.server(server).incarnation;
-        let (is_silenced, is_closed) = (false, false);
+        let (is_silenced, is_closed, is_excused) = (false, false, false);
         self.connections.insert(
             name,
-            ClientConnection { client, server, incarnation, arrival: [0; 2], is_silenced, is_closed },
+            ClientConnection {
+                client,
+                server,
+                incarnation,
+                arrival: [0; 2],
+                is_silenced,
+                is_closed,
+                is_excused,
+            },
         );
         self.client_opens(server, name);
         Some(name)
@@ -94,13 +104,21 @@ impl World {
         let Some(connection) = self.connections.get_mut(&name) else { return };
         let connection_incarnation = connection.incarnation;
         if !std::mem::replace(&mut connection.is_closed, true) {
-            let (client, server) = (connection.client, connection.server);
+            let ClientConnection { client, server, is_excused, .. } = *connection;
             let is_left = self.lives(server, connection_incarnation) && !self.clients[client].ends();
             assert!(
-                !(self.is_calm && is_left),
+                !(self.sole_victim.is_some() && is_left) || is_excused,
                 "{server} closes the connection of client {client} though only the leader died"
             );
             self.client_loses(client, name);
+        }
+    }
+
+    /// A snapshot ends a server's connections. Only the killed leader has a reason to need one.
+    pub(super) fn excuse_restore(&mut self, server: NodeId) {
+        if self.sole_victim == Some(server) {
+            let own = self.connections.values_mut().filter(|connection| connection.server == server);
+            own.for_each(|connection| connection.is_excused = true);
         }
     }
 

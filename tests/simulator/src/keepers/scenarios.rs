@@ -52,7 +52,7 @@ impl World {
         let chosen = permitted[self.rng.usize(0..permitted.len())];
         self.note(|| format!("scenario {chosen} begins"));
         self.summary.scenarios[chosen] += 1;
-        (self.is_calm, self.clients_are_idle) = (false, false);
+        (self.sole_victim, self.clients_are_idle) = (None, false);
         all[chosen].1(self);
         self.clients_are_idle = true;
         self.until(CHANGE_WITHIN, "the servers do not agree after the scenario", |world| {

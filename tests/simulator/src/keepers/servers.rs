@@ -329,6 +329,7 @@ impl Cluster for World {
 
     fn restore(&mut self, id: NodeId, state: State) {
         self.summary.snapshots += 1;
+        self.excuse_restore(id);
         self.parts(id).expect("it runs").1.replace(state);
     }
 

@@ -105,9 +105,8 @@ pub(super) struct World {
     /// A server that handles no ticks until this time, and sends keepalives instead.
     pub(super) busy: Option<(NodeId, u64)>,
     pub(super) healed: bool,
-    /// Whether the only remaining fault is the death of a leader, so that no other server may close a
-    /// connection.
-    pub(super) is_calm: bool,
+    /// The leader whose death is the only remaining fault, so that no other server may close a connection.
+    pub(super) sole_victim: Option<NodeId>,
     events: Queue<Event>,
     pub(super) is_traced: bool,
 }
@@ -145,7 +144,7 @@ impl World {
             links_fail_silently: false,
             busy: None,
             healed: false,
-            is_calm: false,
+            sole_victim: None,
             events: Queue::new(),
             is_traced,
         }
@@ -183,8 +182,8 @@ impl World {
         let settled = self.now;
         // Two servers need each other.
         if self.ids().len() > 2 {
-            self.is_calm = true;
             let leader = self.leader().expect("without faults there is a leader");
+            self.sole_victim = Some(leader);
             self.kill_for_a_while(leader);
         }
         self.run_until(settled + RECOVERY / 2);
