@@ -4,7 +4,7 @@
 //! exists, a foreign znode may have consumed its number. Otherwise a request was deleted, and no server that
 //! needs it may proceed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
@@ -32,6 +32,12 @@ pub(super) struct Reader {
     found: BTreeMap<u64, Option<Arc<Batch>>>,
     /// The start time of each read in flight.
     in_flight: BTreeMap<u64, i64>,
+    /// The number of responses that may still arrive for each position, also to reads that were superseded.
+    unanswered: BTreeMap<u64, u32>,
+    /// The positions of released holds. An operator may have removed their batches.
+    released: BTreeSet<u64>,
+    /// Those of them for which a response from before the release may still arrive.
+    suspect: BTreeSet<u64>,
     /// All positions before this one were requested or found.
     requested_end: u64,
     /// The read window: small at first, and growing as znodes arrive. The initial 0 counts as 1.
@@ -63,9 +69,14 @@ impl Reader {
         self.deleted = None;
     }
 
-    /// Invalidates the entry at this position. It is reread after the next reset.
+    /// Invalidates the entry at this position, and all responses about it that are under way. It is reread after
+    /// the next reset.
     pub(super) fn forget(&mut self, position: u64) {
         self.found.remove(&position);
+        self.released.insert(position);
+        if self.unanswered.contains_key(&position) {
+            self.suspect.insert(position);
+        }
     }
 
     pub(super) const fn connected(&mut self) {
@@ -75,12 +86,30 @@ impl Reader {
     pub(super) fn lost(&mut self) {
         self.connected = false;
         self.in_flight.clear();
+        self.unanswered.clear();
+        self.suspect.clear();
         self.requested_end = 0;
     }
 
     /// Inserts one of this server's batches, which saves reading it.
     pub(super) fn own(&mut self, position: u64, batch: Arc<Batch>) {
-        self.put(position, Some(batch));
+        if !self.released.contains(&position) {
+            self.put(position, Some(batch));
+        }
+    }
+
+    /// Counts a response. Responses may overtake each other, so a suspect position is reread after the last one.
+    fn answered(&mut self, position: u64) {
+        match self.unanswered.get_mut(&position) {
+            Some(count @ 2..) => *count -= 1,
+            _ => {
+                self.unanswered.remove(&position);
+                if self.suspect.remove(&position) {
+                    self.in_flight.remove(&position);
+                    self.requested_end = self.requested_end.min(position);
+                }
+            }
+        }
     }
 
     fn put(&mut self, position: u64, batch: Option<Arc<Batch>>) {
@@ -96,7 +125,11 @@ impl Reader {
         if self.in_flight.contains_key(&position) {
             self.width = (self.width * 2).clamp(2, MAX_WINDOW);
         }
+        let is_suspect = self.suspect.contains(&position);
+        self.answered(position);
         match Batch::decode(data) {
+            // A tombstone is final, but a batch may have been replaced by one.
+            Ok(_) if is_suspect => {}
             Ok(batch) => self.put(position, Some(Arc::new(batch))),
             Err(DecodeError::Foreign) => {
                 tracing::warn!(number, "skipping a foreign znode among the requests");
@@ -127,6 +160,7 @@ impl Reader {
         for position in self.requested_end.max(self.next)..end {
             if !self.found.contains_key(&position) && !self.in_flight.contains_key(&position) {
                 self.in_flight.insert(position, now);
+                *self.unanswered.entry(position).or_default() += 1;
                 wanted.push(Self::number(position));
             }
         }
@@ -146,12 +180,18 @@ impl Reader {
             self.width = (self.width + 1).min(MAX_WINDOW);
             return None;
         }
+        *self.unanswered.entry(self.next).or_default() += 1;
         Some(Self::number(self.next))
     }
 
     /// Handles the explanation of a gap.
     pub(super) fn explained(&mut self, number: i32, foreign: bool) {
         let position = self.position(number);
+        if foreign {
+            // No request will ever have this number, so its reads get no response.
+            self.unanswered.remove(&position);
+        }
+        self.answered(position);
         if position != self.next || self.found.contains_key(&position) {
             return;
         }

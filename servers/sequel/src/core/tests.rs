@@ -320,6 +320,44 @@ fn a_removed_batch_is_refused_even_if_a_transaction_passes_it() {
 }
 
 #[test]
+fn a_response_from_before_a_skip_does_not_bring_the_batch_back() {
+    let removed = || Input::Found { number: 1, data: batch(ME, 2, vec![write("endless")]) };
+    // Either the read or the create is answered in time, and the other only after the skip.
+    for is_read_late in [true, false] {
+        let (created, mut core) = (Input::Appended { batch: 2, number: 1 }, serving());
+        let (early, late) = if is_read_late { (created, removed()) } else { (removed(), created) };
+        let hold = Hold { position: 1, id: 1 };
+        core.handle(0, Input::Hold(Some(hold)));
+        core.handle(0, Input::Order(1, write("endless")));
+        core.handle(0, early);
+        assert_eq!(core.held(), Some(hold));
+        core.handle(0, Input::Hold(None));
+        core.handle(0, Input::Opened(Progress { position: 1, time: 0, senders: BTreeMap::from([(ME, 1)]) }));
+        done(&mut core, Vec::new());
+        assert_eq!(steps(&core.handle(0, late)), "");
+        let outputs = core.handle(0, Input::Found { number: 1, data: Vec::new() });
+        assert_eq!(
+            answers(outputs),
+            [(1, Answer::NotOrdered("an operator removed it from the log".to_owned()))]
+        );
+        assert_eq!(core.position(), 2);
+    }
+}
+
+#[test]
+fn a_batch_that_was_held_in_vain_is_reread_after_the_earlier_reads() {
+    let kept = || Input::Found { number: 1, data: batch(8, 1, vec![write("a")]) };
+    let mut core = serving();
+    core.handle(0, Input::Hold(Some(Hold { position: 1, id: 1 })));
+    core.handle(0, Input::Hold(None));
+    core.handle(0, Input::Opened(Progress { position: 1, time: 0, senders: BTreeMap::from([(ME, 1)]) }));
+    done(&mut core, Vec::new());
+    let outputs = core.handle(0, kept());
+    assert!(outputs.iter().any(|output| matches!(output, Output::Read(1))), "{outputs:?}");
+    assert_eq!(steps(&core.handle(0, kept())), "begin, a, finish 1-2 with 0 names");
+}
+
+#[test]
 fn a_server_that_was_never_idle_reads_ahead_and_so_sees_past_a_gap() {
     let mut core = serving();
     core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![Request::barrier()]) });

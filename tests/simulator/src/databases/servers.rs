@@ -363,8 +363,11 @@ impl World {
     }
 
     pub(super) fn explain(&mut self, session: Session, position: u64) {
-        if let Some(foreign) = self.log.explain(position) {
-            self.deliver(session, 500, Input::Explained { number: number(position), foreign });
+        match self.log.explain(position) {
+            Some(foreign) => {
+                self.deliver(session, 500, Input::Explained { number: number(position), foreign })
+            }
+            None => self.read(session, position),
         }
     }
 

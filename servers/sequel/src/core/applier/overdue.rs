@@ -66,7 +66,7 @@ impl Applier {
         self.hold.is_some_and(|hold| hold.position == position)
     }
 
-    /// The batch has to be queued, so that no read of it is in flight when it is replaced.
+    /// The hold at which this server has stopped, with the batch queued.
     pub(in crate::core) fn held(&self) -> Option<Hold> {
         self.hold.filter(|_| self.holds(self.progress.position) && self.is_idle() && !self.queue.is_empty())
     }
