@@ -29,14 +29,14 @@ impl World {
             self.elect_a_voter();
             leader = self.recover(Self::is_quiescent);
         }
-        let Some(retention) = self.invariants.serial.settings().history else { return };
-        let has_aged = retention.keep_ms <= MAX_KEEP_MS;
-        // A takeover, as after the repair of a damaged leader, may delay the compaction.
-        loop {
-            let epochs = self.summary.epochs;
+        // A takeover, as after the repair of a damaged leader, may delay the compaction. So may a request that
+        // was delayed in the network.
+        let disturbances = |world: &Self| (world.summary.epochs, world.invariants.retention.last_change());
+        while let Some(retention) = self.invariants.serial.settings().history {
+            let (has_aged, before) = (retention.keep_ms <= MAX_KEEP_MS, disturbances(self));
             self.run_until(self.now + COMPACTION + if has_aged { retention.keep_ms * 1_100 } else { 0 });
             self.recover(Self::is_quiescent);
-            if self.summary.epochs == epochs {
+            if disturbances(self) == before {
                 return self.invariants.retention.check_settled(retention, has_aged);
             }
         }

@@ -18,6 +18,8 @@ pub(crate) struct Retention {
     /// The version of each event that is not compacted.
     events: VecDeque<Version>,
     compacted: Version,
+    /// The last version that added an event or set another retention.
+    last_change: Version,
     /// The size above which the history may be dropped, once a leader has found no quorum with space.
     negligible_bytes: Option<u64>,
 }
@@ -51,9 +53,16 @@ impl Retention {
         if after.history.is_some() {
             self.events.extend(entry.key_effects().iter().map(|_| at.version));
         }
+        if after.history != before.history || self.events.back() == Some(&at.version) {
+            self.last_change = at.version;
+        }
         while self.events.pop_front_if(|version| *version < mark).is_some() {}
         self.compacted = mark;
         is_automatic
+    }
+
+    pub(crate) const fn last_change(&self) -> Version {
+        self.last_change
     }
 
     /// The cluster has been idle for a while; if `has_aged`, for longer than the retention period.
