@@ -23,6 +23,7 @@ class Campaign:
         self.ledger = ledger
         # Taken before the build, so that an edit during the run is not credited with its slices.
         self.digests = {part.name: part.digest for part in parts}
+        self.first_inputs = {part.name: ledger.read(part.name).inputs for part in parts}
         self.commit = subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, text=True).strip()
 
     def unfinished(self) -> list[Part]:
@@ -83,10 +84,10 @@ class Campaign:
         """Gives the parts slices in turn, until their goals, a failure, or the end of this time."""
         deadline = time.monotonic() + seconds
         is_waiting = False
-        while (parts := self.unfinished()) and (left := deadline - time.monotonic()) > 0:
+        while (parts := list(filter(self._is_due, self.parts))) and (left := deadline - time.monotonic()) > 0:
             for part in sorted(parts, key=self._priority):
                 with self.ledger.claim(part.name) as is_claimed:
-                    if is_claimed and self.state(part) != "reached":
+                    if is_claimed and self._is_due(part):
                         if self._run_slice(part, left).failure:
                             return
                         break
@@ -106,6 +107,11 @@ class Campaign:
                 if record.done and self._is_stale(part, record):
                     reasons = [*record.carried_over, f"{record.commit}..{self.commit}: {reason}"]
                     self.ledger.write(part.name, replace(record, inputs=part.digest, carried_over=reasons))
+
+    def _is_due(self, part: Part) -> bool:
+        """Not if a run that began after an edit has taken the part over: each would erase the other's progress."""
+        inputs = self.ledger.read(part.name).inputs
+        return self.state(part) != "reached" and inputs in (self.first_inputs[part.name], self.digests[part.name])
 
     def _is_stale(self, part: Part, record: Record) -> bool:
         return record.inputs != self.digests[part.name]

@@ -100,6 +100,13 @@ class Campaigns(unittest.TestCase):
             campaign.run_in_parallel(math.inf, 2)
         self.assertEqual((self.states(campaign), errors.getvalue()), (["reached", "reached"], "too slow\n"))
 
+    def test_a_run_on_older_inputs_leaves_a_part_to_the_newer_run(self):
+        older = self.campaign("ab")
+        self.finish("a", changed=True)
+        older.run(math.inf)
+        self.assertEqual(self.slices, ["a0", "a1", "b0", "b1"])
+        self.assertEqual(self.states(self.campaign("a", changed=True)), ["reached"])
+
     def test_a_long_report_lists_only_failures(self):
         self.finish("a")
         self.finish("b", fails_at=1)
