@@ -365,7 +365,7 @@ impl World {
     pub(super) fn explain(&mut self, session: Session, position: u64) {
         match self.log.explain(position) {
             Some(foreign) => {
-                self.deliver(session, 500, Input::Explained { number: number(position), foreign })
+                self.deliver(session, 500, Input::Explained { number: number(position), foreign });
             }
             None => self.read(session, position),
         }
