@@ -60,7 +60,8 @@ impl World {
             // Let work in progress take effect before polling.
             self.run_until(self.now + STEP);
             match self.leader() {
-                Some(leader) if is_recovered(self, leader) => return leader,
+                // A leader that stays partitioned may not have noticed yet.
+                Some(leader) if !self.away.contains(&leader) && is_recovered(self, leader) => return leader,
                 Some(leader) if self.is_accepted(leader) => self.reconcile_members(leader),
                 _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_a_voter(),
                 _ => {}
