@@ -6,6 +6,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
+use quorumkv_state::CachedBytes;
 
 use super::{Metrics, add, add_bytes};
 
@@ -13,6 +14,7 @@ use super::{Metrics, add, add_bytes};
 pub(super) struct Capacity {
     owner_cpu: Counter<f64, AtomicU64>,
     row_cache: Gauge<u64, AtomicU64>,
+    block_cache: Gauge<u64, AtomicU64>,
     prefetches: Counter,
     blocking_reads: Counter,
 }
@@ -25,6 +27,7 @@ impl Capacity {
         Self {
             owner_cpu,
             row_cache: add_bytes(r, "row_cache", "Approximate memory of the cached rows"),
+            block_cache: add_bytes(r, "block_cache", "Approximate memory of the cached blocks of tables"),
             prefetches: add(
                 r,
                 "prefetches",
@@ -50,9 +53,10 @@ impl Metrics {
         self.capacity.prefetches.inc_by(count as u64);
     }
 
-    /// The size of the row cache, and the keys that were read without a prefetch since the last call.
-    pub(crate) fn cache(&self, bytes: u64, blocking_reads: u64) {
-        self.capacity.row_cache.set(bytes);
+    /// The sizes of the caches, and the keys that were read without a prefetch since the last call.
+    pub(crate) fn cache(&self, bytes: CachedBytes, blocking_reads: u64) {
+        self.capacity.row_cache.set(bytes.rows);
+        self.capacity.block_cache.set(bytes.blocks);
         self.capacity.blocking_reads.inc_by(blocking_reads);
     }
 }

@@ -74,7 +74,7 @@ pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
 pub use legacy::LegacyError;
-pub use lookup::Pin;
+pub use lookup::{CachedBytes, Pin};
 pub use options::{FILE_BYTES, Options, max_open_tables};
 pub use recent::Fill;
 pub use restore::{Progress, Staging};

@@ -28,6 +28,15 @@ impl Pin {
     }
 }
 
+/// The approximate memory of a state's caches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CachedBytes {
+    /// That of single keys.
+    pub rows: u64,
+    /// That of blocks of tables.
+    pub blocks: u64,
+}
+
 impl State {
     /// The record of `key`. The entry that wrote it may be later than the result of a previous call of
     /// [`applied`](Self::applied).
@@ -86,9 +95,9 @@ impl State {
         self.store().fits_cache()
     }
 
-    /// The approximate memory of the cached rows in bytes.
+    /// The approximate memory of the caches.
     #[must_use]
-    pub fn cached_bytes(&self) -> u64 {
+    pub fn cached_bytes(&self) -> CachedBytes {
         self.store().cached_bytes()
     }
 

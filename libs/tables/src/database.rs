@@ -161,6 +161,12 @@ impl Database {
             .sum()
     }
 
+    /// The approximate memory of the cached blocks.
+    #[must_use]
+    pub fn cached_bytes(&self) -> u64 {
+        self.context.frames.weight()
+    }
+
     /// Reads the manifest back. If it is damaged, the next checkpoint repairs it from memory.
     pub fn verify_manifest(&self) -> Result<()> {
         let mut writer = self.writer();

@@ -14,6 +14,7 @@ use crate::Record;
 use crate::batch::Batch;
 use crate::error::ReadError;
 use crate::format::{DATA, DataRow, StoredValue};
+use crate::lookup::CachedBytes;
 use crate::recent::BatchHandle;
 use crate::row_cache::{Need, Row};
 
@@ -72,8 +73,8 @@ impl Store {
             .store(self.usage().plain_bytes <= self.options.block_cache_bytes() / 4 * 3, Ordering::Relaxed);
     }
 
-    pub(crate) fn cached_bytes(&self) -> u64 {
-        self.rows.bytes()
+    pub(crate) fn cached_bytes(&self) -> CachedBytes {
+        CachedBytes { rows: self.rows.bytes(), blocks: self.database.cached_bytes() }
     }
 
     /// Reads a batch. If that is the open one, no entry is applied meanwhile, so `read` must be brief.

@@ -82,7 +82,7 @@ fn writes_update_a_full_cache_and_evict_nothing() {
     for batch in 0..200 {
         write(&state, (0..50).map(|key| put(format!("{batch}/{key}"), noise(200))).collect());
     }
-    assert!(!state.is_resident(b"199/0", Need::Value) && state.cached_bytes() <= options().cache_bytes);
+    assert!(!state.is_resident(b"199/0", Need::Value) && state.cached_bytes().rows <= options().cache_bytes);
     // Too large a batch to enter the cache.
     write(&state, (0..500).map(|key| put(key.to_string(), noise(200))).chain([put("read", "new")]).collect());
     assert_eq!((value(&state, "read"), state.take_blocking_reads()), (Some("new".into()), 0));

@@ -68,6 +68,29 @@ async fn no_task_reads_the_disk_for_a_single_key() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_metric_shows_the_values_that_a_list_has_cached() -> Result<()> {
+    let cluster = Cluster::builder().nodes(1).arg("--cache-mib=64").start_with_zookeeper().await?;
+    let client = cluster.client();
+    for key in 0..20 {
+        client.put(format!("a/{key}"), "v".repeat(50_000)).await?;
+    }
+    cluster.stop(&[0]).await?;
+    cluster.restart(&[0]).await?;
+    cluster.leader().await?;
+    let cached = async || cluster.metric(0, "kvd_block_cache_bytes").await;
+    ensure!(cached().await? < 1e5, "the cache is warm after a restart");
+
+    client.txn(Txn::new().then([Op::get(Span::prefix("a/"))])).await?;
+    let has_values = async || -> Result<()> {
+        let bytes = cached().await?;
+        ensure!((1e6..1.5e6).contains(&bytes), "the cache has {bytes} bytes");
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "the node reports the listed values", has_values).await?;
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ranges_and_leases_of_a_state_beyond_its_cache_are_read_ahead() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).arg("--cache-mib=0").start_with_zookeeper().await?;
     let client = cluster.client();
