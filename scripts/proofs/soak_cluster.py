@@ -21,6 +21,8 @@ from systems import ADMIN, Command, address
 ROUND = 30
 # Seconds by which the updates may fall behind.
 MAX_LAG = 60
+# The API server sends its rare lists to any node, so by those alone a node's cache could stay cold past the warm-up.
+ROUNDS_PER_LIST = 10
 NODES, DEPLOYMENTS = 50, 2
 # With the default of an hour, the number of Events would itself grow for the whole run.
 EVENT_TTL = "--event-ttl=5m"
@@ -72,6 +74,9 @@ def churn(store: SampledMembers, plane: ControlPlane, ledger: Ledger, minutes: i
         append_samples(samples, taken)
         print(f"soak: {second / 60:.1f} of {minutes} min; {summary(taken)}", file=sys.stderr)
         check_pace(second, len(ledger.acknowledged))
+        if number % ROUNDS_PER_LIST == 1:
+            for port in store.ports():
+                ledger.list_on(Gateway(port))
     ended.set()
     for task in writers:
         task.result(PATIENCE)

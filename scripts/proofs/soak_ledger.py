@@ -64,6 +64,12 @@ class Ledger:
             for _, changed in self.api.watch(f"{CORE}/configmaps", labelSelector="ledger", resourceVersion=since):
                 self.watched.append(version_of(changed))
 
+    def list_on(self, node: Gateway) -> None:
+        """Reads the values too, which brings them into the node's cache."""
+        listed = node.call("kv/range", key=f"{PREFIX}ledger-", range_end=f"{PREFIX}ledger.").get("kvs", [])
+        if len(listed) != OBJECTS:
+            raise LostError(f"the node on port {node.port} lists {len(listed)} of {OBJECTS} objects")
+
     def check_watch(self) -> None:
         until("the watch has the last update", lambda: self.acknowledged[-1] in self.watched)
         for written, seen in itertools.zip_longest(self.acknowledged, self.watched):

@@ -17,6 +17,7 @@ Sample = dict[str, float]
 PARTS = {
     "ring_mib": "kvd_watch_ring_bytes",
     "row_cache_mib": "kvd_row_cache_bytes",
+    "block_cache_mib": "kvd_block_cache_bytes",
     "history_mib": "kvd_history_bytes",
     "log_mib": 'kvd_data_bytes{part="log"}',
 }

@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 from soak import length
 from soak_cluster import check_caches, check_pace
-from soak_ledger import PREFIX, UPDATES_PER_SECOND, Ledger, LostError
+from soak_ledger import OBJECTS, PREFIX, UPDATES_PER_SECOND, Ledger, LostError
 from soak_levels import LOAD, MEASURES, objections
 from soak_plot import draw
 from soak_samples import (
@@ -116,6 +116,11 @@ class Losses(unittest.TestCase):
         for wrong in (None, (version - 1, content), (version, content[::-1])):
             self.assertRaises(LostError, self.ledger.check_nodes, [node(right | {"ledger-0": wrong})])
         self.assertRaises(LostError, self.ledger.check_nodes, [node(right), node(right, digest=2)])
+
+    def test_a_list_that_lacks_an_object_is_found(self):
+        self.ledger.list_on(Mock(call=Mock(return_value={"kvs": [{}] * OBJECTS})))
+        for response in ({}, {"kvs": [{}] * (OBJECTS - 1)}):
+            self.assertRaises(LostError, self.ledger.list_on, Mock(call=Mock(return_value=response)))
 
     def test_a_missing_repeated_or_reordered_event_is_found(self):
         self.ledger.acknowledged = self.ledger.watched = [1, 2, 3]
