@@ -535,6 +535,12 @@ mutants! {
     /// Its write is sent to the local database, whose read-only mode procedural code can leave.
     ReaderWriteRelayed,
 
+    // Bugs of sequeld that about one seed in 30,000 reaches. The tests of its core find them.
+    /// A response from before the release of a hold brings back a batch that an operator has removed.
+    ResponseOutlivesHold,
+    /// Each dead server with a write in the log costs a timeout of its own.
+    DeadSendersAwaitedInTurn,
+
     // The rights of brokerd (docs/brokerd/security.md). The tests of its core find them.
     /// An ACL that allows wins over one that denies.
     AllowBeatsDeny,

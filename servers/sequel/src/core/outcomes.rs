@@ -243,6 +243,7 @@ impl Records {
             // Any server with a waiting write would have proposed, so all of them are late. Otherwise each dead
             // one would add a timeout of its own.
             let senders = missing.iter().map(|batch| batch.sender).chain(queued);
+            let senders = senders.take(mutant!(DeadSendersAwaitedInTurn => 1, else usize::MAX));
             self.late.extend(senders.map(|sender| (sender, now + LATE_FOR)));
         }
         if !self.outvoted && (has_client || self.late.contains_key(&first.sender)) {

@@ -125,7 +125,7 @@ impl Reader {
         if self.in_flight.contains_key(&position) {
             self.width = (self.width * 2).clamp(2, MAX_WINDOW);
         }
-        let is_suspect = self.suspect.contains(&position);
+        let is_suspect = mutant!(ResponseOutlivesHold => false, else self.suspect.contains(&position));
         self.answered(position);
         match Batch::decode(data) {
             // A tombstone is final, but a batch may have been replaced by one.

@@ -2,6 +2,8 @@ mod outcomes;
 
 use std::sync::Arc;
 
+use quorumkv_mutants::{Mutant, switch_for_this_thread};
+
 use super::*;
 use crate::core::request::{Batch, Work};
 use crate::sql::Statement;
@@ -320,6 +322,13 @@ fn a_removed_batch_is_refused_even_if_a_transaction_passes_it() {
 }
 
 #[test]
+#[should_panic = "the removed batch is executed"]
+fn the_deliberate_bug_in_holds_is_found() {
+    switch_for_this_thread(Some(Mutant::ResponseOutlivesHold));
+    a_response_from_before_a_skip_does_not_bring_the_batch_back();
+}
+
+#[test]
 fn a_response_from_before_a_skip_does_not_bring_the_batch_back() {
     let removed = || Input::Found { number: 1, data: batch(ME, 2, vec![write("endless")]) };
     // Either the read or the create is answered in time, and the other only after the skip.
@@ -334,7 +343,7 @@ fn a_response_from_before_a_skip_does_not_bring_the_batch_back() {
         core.handle(0, Input::Hold(None));
         core.handle(0, Input::Opened(Progress { position: 1, time: 0, senders: BTreeMap::from([(ME, 1)]) }));
         done(&mut core, Vec::new());
-        assert_eq!(steps(&core.handle(0, late)), "");
+        assert_eq!(steps(&core.handle(0, late)), "", "the removed batch is executed");
         let outputs = core.handle(0, Input::Found { number: 1, data: Vec::new() });
         assert_eq!(
             answers(outputs),

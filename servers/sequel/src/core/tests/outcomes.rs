@@ -70,6 +70,13 @@ fn a_server_waits_for_the_sender_and_an_outvoted_one_never_decides() {
 }
 
 #[test]
+#[should_panic = "a dead sender is awaited"]
+fn the_deliberate_bug_in_timeouts_is_found() {
+    switch_for_this_thread(Some(Mutant::DeadSendersAwaitedInTurn));
+    dead_senders_share_one_timeout_and_a_later_sender_is_awaited();
+}
+
+#[test]
 fn dead_senders_share_one_timeout_and_a_later_sender_is_awaited() {
     let mut core = serving();
     let found = |number, sender| Input::Found { number, data: batch(sender, 1, vec![write("a")]) };
@@ -87,7 +94,7 @@ fn dead_senders_share_one_timeout_and_a_later_sender_is_awaited() {
         core.handle(0, next);
         proposed(&done(&mut core, vec![executed("a")]))
     };
-    assert_eq!(commit_and_execute_next(&[1, 2], Input::Tick), [3]);
+    assert_eq!(commit_and_execute_next(&[1, 2], Input::Tick), [3], "a dead sender is awaited");
     let second_of_nine = Input::Found { number: 4, data: batch(9, 2, vec![write("a")]) };
     assert_eq!(commit_and_execute_next(&[3], second_of_nine), [4]);
     assert_eq!(commit_and_execute_next(&[4], found(5, 11)), [0; 0]);
