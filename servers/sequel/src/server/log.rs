@@ -61,6 +61,9 @@ pub(super) const CHILDREN: &[&str] = &[
 const REQUESTS: &str = "requests";
 const PREFIX: &str = "r-";
 
+/// The capacity of the command queue. The core keeps fewer in flight.
+const COMMANDS: usize = 1_024;
+
 const TRIMMED: &str = "this server has fallen so far behind that the outcomes of requests which it lacks \
     are deleted. Give it a copy of another server's database: sequeld copy --from HOST:PORT --database …";
 
@@ -81,7 +84,6 @@ pub(super) enum Command {
 /// The task that maintains a session, and executes commands on it.
 pub(super) struct Log {
     pub(super) config: Config,
-    pub(super) commands: mpsc::Receiver<Command>,
     pub(super) events: mpsc::Sender<Event>,
     /// The session, shared with the other tasks.
     pub(super) session: watch::Sender<Option<Session>>,
@@ -152,14 +154,15 @@ impl Log {
                     continue;
                 }
             }
-            // The core resends these commands.
-            while self.commands.try_recv().is_ok() {}
+            // The core issues commands until it hears of a loss, and then takes them for lost. So each connection
+            // has its own queue.
+            let (queue, commands) = mpsc::channel(COMMANDS);
             self.session.send_replace(Some(session.clone()));
             info!("connected to ZooKeeper");
-            if self.events.send(Event::Input(Input::LogConnected)).await.is_err() {
+            if self.events.send(Event::LogConnected(queue)).await.is_err() {
                 return;
             }
-            self.serve(&session).await;
+            self.serve(&session, commands).await;
             self.session.send_replace(None);
             earlier = Some(session.info());
             info!("lost the connection to ZooKeeper; reconnecting");
@@ -187,14 +190,14 @@ impl Log {
     }
 
     /// Executes commands until the connection breaks.
-    async fn serve(&mut self, session: &Session) {
+    async fn serve(&mut self, session: &Session, mut commands: mpsc::Receiver<Command>) {
         let (root, appender) = (self.config.connect.root().to_owned(), Appender::new());
         let reads = records::Reads::default();
         let mut under_way = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = session.broken() => return,
-                command = self.commands.recv() => match command {
+                command = commands.recv() => match command {
                     Some(command) => under_way.push(dispatch(session, &root, &appender, &reads, command)),
                     None => return,
                 },

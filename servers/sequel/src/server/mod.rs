@@ -60,9 +60,6 @@ use owner::Owner;
 /// The capacity of the owner's event queue.
 const EVENTS: usize = 4_096;
 
-/// The capacity of the ZooKeeper command queue. The core keeps fewer in flight.
-const COMMANDS: usize = 1_024;
-
 /// How long a stopping server waits for running statements and open transactions.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -170,6 +167,8 @@ impl Status {
 enum Event {
     AuditResult(AuditResult),
     Input(Input),
+    /// The log is connected, and executes the commands of this queue until the connection is lost.
+    LogConnected(mpsc::Sender<log::Command>),
     Order(Request, oneshot::Sender<Answer>),
     /// A session orders a turn. It withdraws it by dropping the sender of `script`.
     Turn {
@@ -211,7 +210,6 @@ impl Server {
         let admin = config.admin_port.map(|port| Listener::bind(config.admin_host, port)).transpose()?;
         let (address, admin_address) = (listener.address(), admin.as_ref().map(Listener::address));
         let (events, received) = mpsc::channel(EVENTS);
-        let (log_commands, commands) = mpsc::channel(COMMANDS);
         let (session_sender, session) = watch::channel(None);
         let (status_sender, status) = watch::channel(Status::default());
         let orderer = Orderer {
@@ -233,7 +231,6 @@ impl Server {
         let about = Arc::default();
         let log = Log {
             config: sessions,
-            commands,
             events: events.clone(),
             session: session_sender,
             about: Arc::clone(&about),
@@ -282,7 +279,7 @@ impl Server {
                 Backend::Sqlite(Sessions::new(path.clone()))
             }
         };
-        let owner = Owner::new(received, log_commands, steps, interrupts, status_sender);
+        let owner = Owner::new(received, steps, interrupts, status_sender);
         tasks.spawn(async move { Some(owner.run().await) });
         let host = config.advertised.strip_suffix(":0");
         let maintenance = Maintenance {

@@ -33,7 +33,8 @@ pub(super) enum Run {
 pub(super) struct Owner {
     core: Core,
     events: mpsc::Receiver<Event>,
-    log: mpsc::Sender<Command>,
+    /// The queue of the last connection that the core has heard of.
+    log: Option<mpsc::Sender<Command>>,
     database: mpsc::Sender<Run>,
     interrupts: Arc<Notify>,
     status: watch::Sender<Status>,
@@ -54,7 +55,6 @@ pub(super) struct Owner {
 impl Owner {
     pub(super) fn new(
         events: mpsc::Receiver<Event>,
-        log: mpsc::Sender<Command>,
         database: mpsc::Sender<Run>,
         interrupts: Arc<Notify>,
         status: watch::Sender<Status>,
@@ -62,7 +62,7 @@ impl Owner {
         Self {
             core: Core::new(rand::random()),
             events,
-            log,
+            log: None,
             database,
             interrupts,
             status,
@@ -86,6 +86,10 @@ impl Owner {
             let input = tokio::select! {
                 event = self.events.recv() => match event {
                     Some(Event::Input(input)) => input,
+                    Some(Event::LogConnected(queue)) => {
+                        self.log = Some(queue);
+                        Input::LogConnected
+                    }
                     Some(Event::Order(request, reply)) => self.order(request, reply),
                     Some(Event::Turn { request, reply, grant, script }) => {
                         let (input, ticket) = (self.order(request, reply), self.tickets);
@@ -178,7 +182,9 @@ impl Owner {
             }
             Output::Stop(reason) => return Some(reason),
         };
-        self.log.send(command).await.is_err().then(|| "the server has stopped".to_owned())
+        // The connection may be lost. The core then repeats the command on the next one.
+        let _ = self.log.as_ref()?.send(command).await;
+        None
     }
 
     async fn send_to_database(&mut self, run: Run) -> Option<String> {
@@ -240,4 +246,33 @@ impl Owner {
 fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::Progress;
+
+    /// The reader relies on that when it counts the responses that may still arrive.
+    #[tokio::test]
+    async fn a_command_for_a_lost_connection_does_not_reach_the_next() {
+        let (events, received) = mpsc::channel(4);
+        let (database, _runs) = mpsc::channel(4);
+        let (lost, _) = mpsc::channel(16);
+        let (next, mut commands) = mpsc::channel(16);
+        // The log has reconnected before the owner handles the opening, which makes the core read.
+        for event in [
+            Event::LogConnected(lost),
+            Event::Input(Input::Opened(Progress::default())),
+            Event::Input(Input::LogLost),
+            Event::LogConnected(next),
+        ] {
+            events.try_send(event).ok().expect("the queue has room");
+        }
+        drop(events);
+        Owner::new(received, database, Arc::default(), watch::Sender::default()).run().await;
+
+        let commands: Vec<_> = std::iter::from_fn(|| commands.try_recv().ok()).collect();
+        assert!(matches!(commands[..], [Command::Read(0), Command::Append { batch: 1, .. }]), "{commands:?}");
+    }
 }
