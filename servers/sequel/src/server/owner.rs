@@ -267,7 +267,7 @@ mod tests {
             Event::Input(Input::LogLost),
             Event::LogConnected(next),
         ] {
-            events.try_send(event).ok().expect("the queue has room");
+            events.try_send(event).expect("the queue has room");
         }
         drop(events);
         Owner::new(received, database, Arc::default(), watch::Sender::default()).run().await;
