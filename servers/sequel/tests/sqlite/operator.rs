@@ -1,5 +1,6 @@
 //! Operator actions for tests: commands, statements, and ZooKeeper access. All functions block.
 
+use std::fs;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::thread;
@@ -8,16 +9,31 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::config::connect_string;
 use quorumkv_tests::cluster::sequeld_binary;
+use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::sequeld::{Servers, WAIT_TIMEOUT};
 use quorumkv_zookeeper::{Config, LatencyEstimator, Session, establish};
+use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
 
+/// A server that should have been refused never exits.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(5);
+
 /// Runs one of the program's commands.
 pub(crate) fn sequeld(arguments: &[&str]) -> Result<Output> {
+    let (stdout, stderr) = (NamedTempFile::new()?, NamedTempFile::new()?);
     let mut command = Command::new(sequeld_binary()?);
-    Ok(command.args(arguments).stdin(Stdio::null()).output()?)
+    command.args(arguments).stdin(Stdio::null()).stdout(stdout.reopen()?).stderr(stderr.reopen()?);
+    let mut child = KillOnDrop(command.spawn()?);
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    loop {
+        if let Some(status) = child.0.try_wait()? {
+            return Ok(Output { status, stdout: fs::read(&stdout)?, stderr: fs::read(&stderr)? });
+        }
+        ensure!(Instant::now() < deadline, "{command:?} does not exit:\n{}", fs::read_to_string(&stderr)?);
+        thread::sleep(Duration::from_millis(5));
+    }
 }
 
 pub(crate) fn text(output: &Output) -> String {

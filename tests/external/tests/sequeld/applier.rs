@@ -11,19 +11,19 @@ use quorumkv_sequel::storage::postgres::{Address, Applier};
 use quorumkv_sequel::storage::{Database, DatabaseError};
 use quorumkv_tests::postgres::Postgres;
 
-fn execute(position: u64, sql: &str) -> Step {
+pub(super) fn execute(position: u64, sql: &str) -> Step {
     let statement = Statement { sql: sql.to_owned(), ..Statement::default() };
     let request = Request { work: Work::Statements(vec![statement]), ..Request::default() };
     let moment = Moment { position, time: 1_700_000_000_123_456, seed: 42 + position };
     Step::Execute { request: Arc::new(request), moment, wanted: true }
 }
 
-fn finish(previous: u64, position: u64) -> [Step; 2] {
+pub(super) fn finish(previous: u64, position: u64) -> [Step; 2] {
     let progress = Progress { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
     [Step::Finish { previous, progress, named: Vec::new() }, Step::Commit]
 }
 
-const BEGIN: Step = Step::Begin { durable: false, restore: true, savepoints: true };
+pub(super) const BEGIN: Step = Step::Begin { durable: false, restore: true, savepoints: true };
 
 /// The texts of all values, and errors.
 fn texts(outcome: &Outcome) -> String {

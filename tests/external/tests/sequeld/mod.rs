@@ -10,6 +10,7 @@ mod determinism;
 mod differences;
 mod differential;
 mod edges;
+mod exclusion;
 mod fidelity;
 mod log;
 mod long_writes;

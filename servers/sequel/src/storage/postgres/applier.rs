@@ -111,6 +111,28 @@ impl Applier {
         Ok(())
     }
 
+    /// Ends the current session. If it still works, returns a new one that has taken over its lock.
+    async fn inherit_lock(&mut self) -> Option<Link> {
+        let mut old = self.link.take()?;
+        if old.query("ROLLBACK").await.is_some() {
+            return None;
+        }
+        let mut new = open(&self.address, &self.name).await.ok()?;
+        lock::transfer(&mut old, &mut new).await.ok().map(|()| new)
+    }
+
+    /// Opens a session, and waits for the lock.
+    async fn acquire_lock(&mut self) -> Result<Link, DatabaseError> {
+        let mut link = open(&self.address, &self.name).await.map_err(|error| match error {
+            // A write may have altered the role on all servers. An operator can revert that.
+            DatabaseError::Refused(reason) if self.has_logged_in => DatabaseError::Unavailable(reason),
+            error => error,
+        })?;
+        self.has_logged_in = true;
+        lock::acquire(&mut link).await?;
+        Ok(link)
+    }
+
     fn begin_session(&mut self, link: Link) {
         self.cancel.send_replace(link.cancel.clone());
         (self.link, self.prepared, self.history) = (Some(link), Prepared::default(), History::default());
@@ -187,15 +209,11 @@ impl Applier {
 
 impl Database for Applier {
     async fn connect(&mut self) -> Result<Identity, DatabaseError> {
-        self.link = None;
-        let link = open(&self.address, &self.name).await.map_err(|error| match error {
-            // A write may have altered the role on all servers. An operator can revert that.
-            DatabaseError::Refused(reason) if self.has_logged_in => DatabaseError::Unavailable(reason),
-            error => error,
-        })?;
-        self.has_logged_in = true;
+        let link = match self.inherit_lock().await {
+            Some(link) => link,
+            None => self.acquire_lock().await?,
+        };
         self.begin_session(link);
-        lock::acquire(self.link()?).await?;
         let asked = [
             "SELECT to_regclass('sequel.applied') IS NOT NULL",
             "SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \

@@ -13,6 +13,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The key of the lock that keeps a second server out: `sequel` in ASCII, shortened.
 const LOCK: &str = "SELECT pg_catalog.pg_try_advisory_lock(1936028021)";
 
+/// Two sessions of one server hold it in shared mode while it moves, which keeps [`LOCK`] failing for others.
+const SHARE: &str = "SELECT pg_catalog.pg_try_advisory_lock_shared(1936028021)";
+const UNLOCK: &str = "SELECT pg_catalog.pg_advisory_unlock(1936028021)";
+const UNSHARE: &str = "SELECT pg_catalog.pg_advisory_unlock_shared(1936028021)";
+
 const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.application_name, a.pid, coalesce(host(a.client_addr), 'this machine')) \
      FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted \
      AND a.datname = current_database() LIMIT 1), 'somebody')";
@@ -50,12 +55,19 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
     }
 }
 
-/// Moves the lock to another session of this server. A response on the old one proves that the database has
-/// not restarted.
+/// Moves the lock to another session of this server, and never leaves it free. A response on the old one proves
+/// that the database has not restarted.
 pub(super) async fn transfer(old: &mut Link, new: &mut Link) -> Result<(), DatabaseError> {
+    take(old, &[SHARE, UNLOCK]).await?;
+    take(new, &[SHARE]).await?;
     old.query_values(&["SELECT pg_catalog.pg_advisory_unlock_all()"]).await?;
     old.close().await;
-    if new.query_values(&[LOCK]).await?[0] == [Some("t".to_owned())] {
+    take(new, &[LOCK, UNSHARE]).await
+}
+
+/// Executes statements of which the first has to get the lock.
+async fn take(link: &mut Link, statements: &[&str]) -> Result<(), DatabaseError> {
+    if link.query_values(statements).await?[0] == [Some("t".to_owned())] {
         Ok(())
     } else {
         Err(DatabaseError::Unavailable("another sequeld has locked the database".to_owned()))
