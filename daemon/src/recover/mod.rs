@@ -31,6 +31,7 @@ mod working_copy;
 pub use etcd::EtcdError;
 pub use flags::{EtcdFlags, RecoverFlags, RestoreFlags};
 pub use in_place::in_place;
+pub(crate) use replacement::open_unless_replaced;
 pub use restore::restore;
 
 use std::fmt::Display;

@@ -2,13 +2,18 @@
 //!
 //! The new directory is built as `DIR.staging`. Its rename to `DIR.ready` decides the replacement, which the next
 //! start [completes](complete) after a crash.
+//!
+//! A second process may start on the same directory meanwhile. `DIR.lock` lets only one replace it, the directory's
+//! own lock protects it while a node runs there, and no node [opens](open_unless_replaced) it once that is decided.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::os::unix::fs::DirBuilderExt;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::RecoverError;
 use super::target::{failed, sync, unless_absent};
+use crate::data_dir::{DataDir, DataDirError};
 
 /// A directory that is being built. Dropping it removes what was not committed.
 #[derive(Debug)]
@@ -20,16 +25,16 @@ pub(super) struct Replacement {
 impl Replacement {
     /// Clears what an interrupted attempt has left.
     pub(super) fn begin(target: &Path) -> Result<Self, RecoverError> {
-        let path = target.with_added_extension("lock");
-        let lock = File::create(&path).map_err(failed(&path))?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => RecoverError::InUse(target.to_owned()),
-            TryLockError::Error(error) => failed(&path)(error),
-        })?;
-        let replacement = Self { target: target.to_owned(), _lock: lock };
+        let replacement = Self::claim(target)?;
         replacement.clear()?;
         DirBuilder::new().mode(0o700).create(replacement.path()).map_err(failed(&replacement.path()))?;
         Ok(replacement)
+    }
+
+    fn claim(target: &Path) -> Result<Self, RecoverError> {
+        let path = target.with_added_extension("lock");
+        let file = File::create(&path).map_err(failed(&path))?;
+        Ok(Self { target: target.to_owned(), _lock: lock(file, &path, target)? })
     }
 
     pub(super) fn path(&self) -> PathBuf {
@@ -42,8 +47,23 @@ impl Replacement {
 
     /// The new directory must be durable, and both must be closed.
     pub(super) fn commit(&self) -> Result<(), RecoverError> {
-        rename(&self.path(), &self.target.with_added_extension("ready"))?;
-        complete(&self.target)
+        let _old = self.lock_target()?;
+        rename(&self.path(), &ready(&self.target))?;
+        self.swap()
+    }
+
+    /// Takes the lock of the old directory, which may be damaged, or partly removed.
+    fn lock_target(&self) -> Result<Option<File>, RecoverError> {
+        let path = self.target.join("LOCK");
+        match File::options().create(true).truncate(false).write(true).open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            file => lock(file.map_err(failed(&path))?, &path, &self.target).map(Some),
+        }
+    }
+
+    fn swap(&self) -> Result<(), RecoverError> {
+        remove(&self.target)?;
+        rename(&ready(&self.target), &self.target)
     }
 }
 
@@ -57,12 +77,41 @@ impl Drop for Replacement {
 
 /// Completes a replacement that was decided, if there is one.
 pub(super) fn complete(target: &Path) -> Result<(), RecoverError> {
-    let ready = target.with_added_extension("ready");
-    if ready.exists() {
-        remove(target)?;
-        rename(&ready, target)?;
+    if !ready(target).exists() {
+        return Ok(());
+    }
+    let replacement = Replacement::claim(target)?;
+    // Another process may have completed it before the claim.
+    if ready(target).exists() {
+        let _old = replacement.lock_target()?;
+        replacement.swap()?;
     }
     Ok(())
+}
+
+/// Like [`DataDir::open`], but a directory that is being replaced counts as locked.
+pub(crate) fn open_unless_replaced(target: &Path) -> Result<DataDir, DataDirError> {
+    let locked = || DataDirError::Locked(target.to_owned());
+    let inode = || fs::metadata(target).ok().map(|found| found.ino());
+    let before = inode();
+    if ready(target).exists() {
+        return Err(locked());
+    }
+    let opened = DataDir::open(target);
+    // The lock may be that of the old directory.
+    if ready(target).exists() || before.is_some() && inode() != before { Err(locked()) } else { opened }
+}
+
+fn ready(target: &Path) -> PathBuf {
+    target.with_added_extension("ready")
+}
+
+fn lock(file: File, path: &Path, target: &Path) -> Result<File, RecoverError> {
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(RecoverError::InUse(target.to_owned())),
+        Err(TryLockError::Error(error)) => Err(failed(path)(error)),
+    }
 }
 
 /// Renames an entry within its directory, durably.
@@ -91,5 +140,43 @@ mod tests {
             assert_eq!(next.path().read_dir().unwrap().count(), 0);
             assert!(matches!(Replacement::begin(&target), Err(RecoverError::InUse(_))));
         }
+    }
+
+    #[test]
+    fn a_directory_is_not_replaced_under_a_running_node() {
+        let parent = tempfile::tempdir().unwrap();
+        let target = parent.path().join("kvd");
+        let replacement = Replacement::begin(&target).unwrap();
+        let running = open_unless_replaced(&target).unwrap();
+        assert!(matches!(replacement.commit(), Err(RecoverError::InUse(_))));
+        drop(replacement);
+        assert!(!ready(&target).exists(), "the next start must keep what that node writes");
+
+        fs::create_dir(ready(&target)).unwrap();
+        assert!(matches!(complete(&target), Err(RecoverError::InUse(_))));
+        assert!(DataDir::exists(&target));
+        drop(running);
+        complete(&target).unwrap();
+        assert!(!DataDir::exists(&target));
+    }
+
+    #[test]
+    fn a_second_process_keeps_off_a_replacement_in_progress() {
+        let parent = tempfile::tempdir().unwrap();
+        let target = parent.path().join("kvd");
+        drop(DataDir::open(&target).unwrap());
+        let first = Replacement::begin(&target).unwrap();
+        let new = DataDir::open(&first.path()).unwrap().identity().clone();
+        rename(&first.path(), &ready(&target)).unwrap();
+        for has_removed_old in [false, true] {
+            if has_removed_old {
+                remove(&target).unwrap();
+            }
+            assert!(matches!(complete(&target), Err(RecoverError::InUse(_))));
+            assert!(matches!(open_unless_replaced(&target), Err(DataDirError::Locked(_))));
+            assert_eq!(target.exists(), !has_removed_old);
+        }
+        first.swap().unwrap();
+        assert_eq!(open_unless_replaced(&target).unwrap().identity(), &new);
     }
 }

@@ -5,7 +5,6 @@ mod restarts;
 mod services;
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -83,10 +82,13 @@ struct Start {
 /// How long to wait for the previous process on this directory, which may still be shutting down.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
-async fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
+async fn open_data_dir(config: &Config) -> Result<DataDir, DataDirError> {
+    // Only inside etcd's directory are the names beside ours also ours.
+    let is_replaceable = config.peers.as_ref().is_some_and(|peers| peers.etcd_dir.is_some());
+    let open = if is_replaceable { crate::recover::open_unless_replaced } else { DataDir::open };
     let started = Instant::now();
     loop {
-        match DataDir::open(path) {
+        match open(&config.data_dir) {
             Err(DataDirError::Locked(_)) if started.elapsed() < PREDECESSOR_TIMEOUT => {
                 sleep(Duration::from_millis(100)).await;
             }
@@ -105,7 +107,7 @@ async fn run_once(
     let is_known_outdated = matches!(staleness, Staleness::Older);
     let claimed = if let Staleness::Claimed(id) = staleness { Some(id) } else { None };
     let outdated = if let Staleness::Outdated(reason) = staleness { Some(reason) } else { None };
-    let mut data_dir = open_data_dir(&config.data_dir).await?;
+    let mut data_dir = open_data_dir(&config).await?;
     // Older builds refuse unknown files in the data directory, but not in the log's folder.
     quorumkv_connect::persist_in(data_dir.log().join(quorumkv_connect::ADDRESSES_FILE));
     if config.storage == Storage::Memory {
