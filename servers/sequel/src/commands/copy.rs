@@ -7,15 +7,14 @@ use bytes::BytesMut;
 use clap::Parser;
 use quorumkv_secure::{Mode, Secret, Security};
 use quorumkv_zookeeper::Session;
-use tokio::fs::File;
-use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+use super::partial_file::{PartialFile, expect_absent};
 use super::{CommandError, SecurityFlags, close, io, print_line, session};
 use crate::config::{connect_string, database_location};
 use crate::server::DatabaseLocation;
 use crate::server::servers::{ServerInfo, list};
-use crate::storage::postgres::{Address, ConnectError, column, connect, variable};
+use crate::storage::postgres::{Address, ConnectError, Exclusion, column, connect, variable};
 use crate::wire::{Frame, error_field, frame, put_text};
 
 /// A path that cannot exist. libpq before version 16 has no other way to ignore its default certificate.
@@ -155,18 +154,7 @@ async fn query_column(address: &Address, sql: &str) -> Result<Vec<String>, Comma
 
 async fn expect_empty(target: &DatabaseLocation) -> Result<(), CommandError> {
     match target {
-        DatabaseLocation::Sqlite(path) => {
-            for end in ["", "-wal", "-shm"] {
-                // SQLite would apply the leftover WAL of an older database to the copy.
-                let existing = PathBuf::from(format!("{}{end}", path.display()));
-                if existing.exists() {
-                    return Err(CommandError::Other(format!(
-                        "{} already exists: move it away first",
-                        existing.display()
-                    )));
-                }
-            }
-        }
+        DatabaseLocation::Sqlite(path) => expect_absent(path)?,
         DatabaseLocation::Postgres(address) => {
             if !query_column(address, "SELECT 1 FROM pg_namespace WHERE nspname = 'sequel'").await?.is_empty()
             {
@@ -196,11 +184,10 @@ async fn extensions(source: &Address, target: &Address) -> Result<Vec<String>, C
     Ok(wanted.map(|name| format!("--extension={name}")).collect())
 }
 
-/// Downloads a SQLite database. The file gets its final name only once it is complete.
+/// Downloads a SQLite database.
 async fn copy_file(source: &Address, path: &Path) -> Result<(), CommandError> {
     let mut stream = connect(source, &[]).await?.stream;
-    let partial = path.with_extension("partial");
-    let mut file = File::create(&partial).await.map_err(io(format!("create {}", partial.display())))?;
+    let mut file = PartialFile::create(path)?;
     let mut buffer = BytesMut::new();
     frame(&mut buffer, b'Q', |out| put_text(out, "COPY sequel.backup TO STDOUT"));
     stream.write.send(&mut buffer).await.map_err(io("request the copy"))?;
@@ -208,7 +195,7 @@ async fn copy_file(source: &Address, path: &Path) -> Result<(), CommandError> {
     loop {
         match Frame::take(&mut buffer).map_err(ConnectError::Wire)? {
             Some(frame) if frame.tag() == b'd' => {
-                file.write_all(frame.body()).await.map_err(io(format!("write {}", partial.display())))?;
+                file.write(frame.body()).await?;
                 copied += frame.body().len() as u64;
             }
             Some(frame) if frame.tag() == b'E' => {
@@ -222,9 +209,7 @@ async fn copy_file(source: &Address, path: &Path) -> Result<(), CommandError> {
             Some(_) | None => {}
         }
     }
-    file.flush().await.map_err(io(format!("write {}", partial.display())))?;
-    file.sync_all().await.map_err(io(format!("write {}", partial.display())))?;
-    std::fs::rename(&partial, path).map_err(io(format!("rename the copy to {}", path.display())))?;
+    file.install().await?;
     print_line(format!("copied {copied} bytes"));
     Ok(())
 }
@@ -242,6 +227,9 @@ async fn copy_settings(source: &Address, target: &Address) -> Result<(), Command
 
 /// Copies a database with `pg_dump` and `pg_restore`.
 async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
+    // A server could otherwise start after `pg_restore`, before the keys and settings are copied.
+    let exclusion = Exclusion::begin(target, "sequeld copy").await;
+    let _exclusion = exclusion.map_err(|error| CommandError::Other(error.to_string()))?;
     // Ownership determines who may alter a table, and the privileges of a function. If the source's role owns
     // everything, the target's role replaces it.
     let has_other_owners = !query_column(source, include_str!("copy_owners.sql")).await?.is_empty();

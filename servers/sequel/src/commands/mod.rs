@@ -5,6 +5,7 @@ mod compare;
 mod copy;
 mod forget;
 mod new_log;
+mod partial_file;
 mod security;
 mod skip;
 mod status;

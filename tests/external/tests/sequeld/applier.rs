@@ -26,7 +26,7 @@ pub(super) fn finish(previous: u64, position: u64) -> [Step; 2] {
 pub(super) const BEGIN: Step = Step::Begin { durable: false, restore: true, savepoints: true };
 
 /// The texts of all values, and errors.
-fn texts(outcome: &Outcome) -> String {
+pub(super) fn texts(outcome: &Outcome) -> String {
     let frames = outcome.results.iter().flat_map(|done| match done {
         Done::Executed(reply) => reply.frames.clone(),
         Done::Recalled(_) => Vec::new(),

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
+use quorumkv_sequel::core::Failure;
 use quorumkv_sequel::storage::Database;
 use quorumkv_sequel::storage::postgres::{Address, Applier};
 use quorumkv_tests::postgres::Postgres;
+use quorumkv_tests::sequeld::{Kind, Servers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_postgres::{Client, NoTls};
 
-use super::applier::{BEGIN, execute, finish};
+use super::applier::{BEGIN, execute, finish, texts};
+use super::operator::{sequeld, text};
 
 /// A second server at its luckiest: it tries the lock before every message of the first.
 struct Rival {
@@ -97,10 +100,61 @@ async fn the_lock_is_never_free_while_a_server_changes_its_session() -> Result<(
     applier.connect().await?;
     assert_eq!((during_definition, while_idle, rival.take_wins()), (0, 0, 0));
 
+    // The next session cannot prepare its statements, so the current one stays.
+    applier.progress().await?;
+    let insert = [&[BEGIN, execute(1, "INSERT INTO t VALUES (1)")][..], &finish(1, 2)].concat();
+    assert_eq!(applier.run(insert).await.failure, None);
+    let third = rival.holder().await?;
+    rival.client.batch_execute("BEGIN; LOCK sequel.named").await?;
+    let failure = applier.run(vec![BEGIN, execute(2, "DROP TABLE t")]).await.failure;
+    assert!(
+        matches!(&failure, Some(Failure::Error { message, .. }) if message.contains("lock timeout")),
+        "{failure:?}"
+    );
+    rival.client.batch_execute("ROLLBACK").await?;
+    assert_eq!((rival.holder().await?, rival.take_wins()), (third, 0));
+
     // A session that has ended hands nothing over.
     let terminate = "SELECT pg_terminate_backend($1, 60000)";
     rival.client.execute(terminate, &[&rival.holder().await?]).await?;
     assert_eq!(applier.connect().await?.log.as_deref(), Some("log 1"));
     rival.holder().await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgresql_drops_a_session_that_is_cut_off_before_its_server_does() -> Result<()> {
+    let server = Postgres::start(&["fsync=off"])?;
+    let mut applier = Applier::new(Address::parse(&server.url("postgres"))?, "sequeld test".to_owned());
+    applier.connect().await?;
+    applier.adopt("log 1").await?;
+    applier.progress().await?;
+    // PostgreSQL shows the values of the socket. The server's own keepalive takes 120 s.
+    let seconds = |name| format!("pg_catalog.current_setting('tcp_keepalives_{name}')::int");
+    let [idle, interval, count] = ["idle", "interval", "count"].map(seconds);
+    let outcome = applier
+        .run(vec![BEGIN, execute(0, &format!("SELECT 'after ' || {idle} + {interval} * {count} || ' s'"))])
+        .await;
+    assert!(texts(&outcome).contains("after 90 s"), "{outcome:?}");
+    Ok(())
+}
+
+#[test]
+fn a_copy_needs_the_lock_of_its_target() -> Result<()> {
+    let servers = Servers::start(1, Kind::Postgres)?;
+    let postgres = servers.servers[0].postgres.as_ref().context("a PostgreSQL server")?;
+    postgres.create_database("second")?;
+    let (from, target) = (servers.url(0), postgres.url("second"));
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut starting = Applier::new(Address::parse(&target)?, "sequeld starting".to_owned());
+    runtime.block_on(starting.connect())?;
+    let copy =
+        ["copy", "--from", &from, "--database", &target, "--zookeeper", &servers.zookeeper, "--name=second"];
+    let refused = sequeld(&copy)?;
+    assert_eq!(refused.status.code(), Some(1));
+    ensure!(text(&refused).contains("serves this database already: sequeld starting"), "{}", text(&refused));
+    drop(starting);
+    let copied = sequeld(&copy)?;
+    ensure!(copied.status.success(), "{}", text(&copied));
     Ok(())
 }

@@ -92,7 +92,11 @@ impl Applier {
     /// Switches to a new session, which has no history. If none can be opened, for example because of
     /// `max_connections`, the current one is kept, so that clients are served during the first retries.
     async fn renew(&mut self) -> Result<(), Failure> {
-        let new = open(&self.address, &self.name).await.map_err(|error| Failure::Error {
+        let new = async {
+            let mut new = open(&self.address, &self.name).await?;
+            prepare_own(&mut new).await.map(|()| new)
+        };
+        let new = new.await.map_err(|error| Failure::Error {
             code: "08004".to_owned(),
             message: format!("cannot open the new session that follows a change of definitions: {error}"),
             reply: Reply::default(),
@@ -104,14 +108,14 @@ impl Applier {
     }
 
     async fn switch_to(&mut self, mut new: Link) -> Result<(), DatabaseError> {
-        prepare_own(&mut new).await?;
         lock::transfer(self.link()?, &mut new).await?;
         self.begin_session(new);
         self.deferred = self.query_values(&[HAS_DEFERRED]).await?[0] == [Some("t".to_owned())];
         Ok(())
     }
 
-    /// Ends the current session. If it still works, returns a new one that has taken over its lock.
+    /// Ends the current session. If it still works, returns a new one that has taken over its lock. If PostgreSQL
+    /// refuses the new one, the lock is released: the old one may occupy the last free connection.
     async fn inherit_lock(&mut self) -> Option<Link> {
         let mut old = self.link.take()?;
         if old.query("ROLLBACK").await.is_some() {

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::address::Address;
 use super::pipeline::Link;
+use super::session::open;
 use crate::storage::{DatabaseError, Instance};
 
 /// How long to wait for a dead server's connection to release the lock.
@@ -25,6 +27,21 @@ const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.a
 /// The other databases of this PostgreSQL that a server has locked.
 const NEIGHBOURS: &str = "SELECT d.datname FROM pg_locks l JOIN pg_database d ON d.oid = l.database \
      WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted AND d.datname <> current_database()";
+
+/// A session that only holds the lock, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Exclusion {
+    _link: Link,
+}
+
+impl Exclusion {
+    /// Keeps servers out of a database. They report `name` as the holder.
+    pub(crate) async fn begin(address: &Address, name: &str) -> Result<Self, DatabaseError> {
+        let mut link = open(address, name).await?;
+        acquire(&mut link).await?;
+        Ok(Self { _link: link })
+    }
+}
 
 /// Takes the lock, or names its holder.
 pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {

@@ -34,5 +34,6 @@ pub use applier::Applier;
 pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};
 pub use connect::{ConnectError, Connected, cancel, connect};
+pub(crate) use lock::Exclusion;
 pub(crate) use session::{DEFINED, EXACT, FIRST_MARKER, MARKER_CHANNEL, column, search_path};
 pub(crate) use values::seed_text;

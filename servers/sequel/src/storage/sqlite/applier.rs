@@ -8,6 +8,7 @@ use std::{fmt, thread};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, InterruptHandle, OptionalExtension as _, ffi};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
 
 use super::checks::Checks;
 use super::deferred::{self, CommitGuard};
@@ -39,13 +40,15 @@ const POSITIONS: &str = "
 pub struct Applier {
     path: PathBuf,
     worker: Option<Worker>,
+    /// It outlasts a reconnection. The thread shares it, since that closes the database later than this is dropped.
+    lock: Option<Arc<Lock>>,
 }
 
 /// The thread that owns the connection. It exits when the command channel closes.
 struct Worker {
     /// There is one command at a time, since each waits for its answer.
     commands: mpsc::Sender<Command>,
-    /// Closes when the thread has exited and released the file.
+    /// Closes when the thread has exited and closed the database.
     ended: oneshot::Receiver<()>,
     interrupt: Arc<InterruptHandle>,
 }
@@ -72,7 +75,19 @@ impl Applier {
     /// Creates an applier for this file, without opening it.
     #[must_use]
     pub const fn new(path: PathBuf) -> Self {
-        Self { path, worker: None }
+        Self { path, worker: None, lock: None }
+    }
+
+    /// Takes the lock, unless this applier has it.
+    async fn lock(&mut self) -> Result<Arc<Lock>, DatabaseError> {
+        let (path, held) = (self.path.clone(), self.lock.take());
+        let take = move || match held.filter(|lock| lock.guards(&path)) {
+            Some(lock) => Ok(lock),
+            None => Lock::take(&path).map(Arc::new),
+        };
+        let lock =
+            spawn_blocking(take).await.map_err(|error| DatabaseError::Unavailable(error.to_string()))??;
+        Ok(Arc::clone(self.lock.insert(lock)))
     }
 
     /// Sends a command to the thread, and waits for its result.
@@ -89,13 +104,14 @@ impl Database for Applier {
             drop(commands);
             let _ = ended.await;
         }
+        let lock = self.lock().await?;
         let (commands, received) = mpsc::channel(1);
         let (end, ended) = oneshot::channel();
         let (opened, opening) = oneshot::channel();
         let path = self.path.clone();
         let work = move || {
             serve(&path, opened, received);
-            drop(end);
+            drop((lock, end));
         };
         thread::Builder::new()
             .name("sqlite writer".to_owned())
@@ -168,8 +184,6 @@ fn work(
     mut commands: mpsc::Receiver<Command>,
 ) -> Result<(), DatabaseError> {
     let refuse = |error| refusal(path, &error);
-    // Declared first, so that it is released last.
-    let _lock = Lock::take(path)?;
     let (mut connection, guard, present) = open(path).map_err(refuse)?;
     let checks = Checks::new(&present);
     checks.install(&mut connection).map_err(refuse)?;

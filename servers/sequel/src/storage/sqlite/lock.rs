@@ -1,7 +1,8 @@
 //! The file lock that keeps a second server out of a database.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -15,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Holds the file lock. The operating system releases it when the process exits, even after a crash.
 #[derive(Debug)]
 pub(super) struct Lock {
-    _file: File,
+    file: File,
 }
 
 /// The file beside the database that is locked. SQLite locks the database itself for each transaction only.
@@ -51,7 +52,13 @@ impl Lock {
             .and_then(|()| file.rewind())
             .and_then(|()| file.write_all(holder.as_bytes()))
             .map_err(io)?;
-        Ok(Self { _file: file })
+        Ok(Self { file })
+    }
+
+    /// Whether it still keeps others out of this database: its file may have been deleted or moved.
+    pub(super) fn guards(&self, path: &Path) -> bool {
+        let id = |metadata: Metadata| (metadata.dev(), metadata.ino());
+        self.file.metadata().is_ok_and(|own| beside(path).metadata().is_ok_and(|named| id(named) == id(own)))
     }
 }
 
@@ -62,4 +69,33 @@ fn taken(file: &mut File) -> DatabaseError {
     DatabaseError::Refused(format!(
         "another sequeld serves this database already: {holder}. Each needs a database of its own"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::Database as _;
+    use crate::storage::sqlite::Applier;
+
+    fn is_locked(path: &Path) -> bool {
+        matches!(File::open(beside(path)).unwrap().try_lock(), Err(TryLockError::WouldBlock))
+    }
+
+    #[tokio::test]
+    async fn an_applier_keeps_the_lock_while_it_cannot_reopen_its_database() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("shop.db");
+        let mut applier = Applier::new(path.clone());
+        applier.connect().await.unwrap();
+        std::fs::remove_file(&path).unwrap();
+        std::fs::create_dir(&path).unwrap();
+        for _ in 0..2 {
+            assert!(applier.connect().await.is_err());
+            assert!(is_locked(&path));
+        }
+        std::fs::remove_dir(&path).unwrap();
+        std::fs::remove_file(beside(&path)).unwrap();
+        applier.connect().await.unwrap();
+        assert!(is_locked(&path), "a deleted lock is taken again");
+    }
 }
