@@ -20,7 +20,8 @@ from soak_plot import draw
 from soak_samples import read_samples
 from systems import ROOT, TARGET, Cluster
 
-GOAL = 60
+# The number of tables, and with it of open files, still rises after the 20 minutes of an hour's warm-up.
+GOAL = 75
 # Each third of a run spans whole periods of the API server's compaction.
 GRAIN = 15
 WORK = TARGET.parent / "soak"

@@ -63,7 +63,7 @@ class Levels(unittest.TestCase):
         self.assertTrue(objections(hour()[:6]))
 
     def test_a_long_run_has_whole_periods_of_compaction_in_each_third(self):
-        self.assertEqual([length(seconds) for seconds in (math.inf, 1, 119.9, 3599.9, 6000)], [60, 1, 2, 60, 90])
+        self.assertEqual([length(seconds) for seconds in (math.inf, 1, 119.9, 4499.9, 6000)], [75, 1, 2, 75, 90])
 
 
 class Samples(unittest.TestCase):
