@@ -228,7 +228,7 @@ async fn copy_settings(source: &Address, target: &Address) -> Result<(), Command
 /// Copies a database with `pg_dump` and `pg_restore`.
 async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     // A server could otherwise start after `pg_restore`, before the keys and settings are copied.
-    let exclusion = Exclusion::begin(target, "sequeld copy").await;
+    let exclusion = Exclusion::for_copy(target).await;
     let _exclusion = exclusion.map_err(|error| CommandError::Other(error.to_string()))?;
     // Ownership determines who may alter a table, and the privileges of a function. If the source's role owns
     // everything, the target's role replaces it.

@@ -44,7 +44,11 @@ impl PartialFile {
         let failed = || io(format!("write {}", self.path.display()));
         self.file.flush().await.map_err(failed())?;
         self.file.sync_all().await.map_err(failed())?;
-        expect_absent(&self.target)?;
+        if let Err(error) = expect_absent(&self.target) {
+            // Otherwise the next copy replaces it.
+            let _ = fs::remove_file(&self.path);
+            return Err(error);
+        }
         fs::rename(&self.path, &self.target)
             .map_err(io(format!("rename the copy to {}", self.target.display())))
     }
@@ -85,5 +89,6 @@ mod tests {
         fs::write(&path, "of a server").unwrap();
         assert!(copy.install().await.unwrap_err().to_string().contains("shop.db already exists"));
         assert_eq!(fs::read_to_string(&path).unwrap(), "of a server");
+        assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     }
 }

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::core::Failure;
-use quorumkv_sequel::storage::Database;
 use quorumkv_sequel::storage::postgres::{Address, Applier};
+use quorumkv_sequel::storage::{Database, DatabaseError};
 use quorumkv_tests::postgres::Postgres;
 use quorumkv_tests::sequeld::{Kind, Servers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio_postgres::{Client, NoTls};
 
 use super::applier::{BEGIN, execute, finish, texts};
@@ -136,6 +137,45 @@ async fn postgresql_drops_a_session_that_is_cut_off_before_its_server_does() -> 
         .run(vec![BEGIN, execute(0, &format!("SELECT 'after ' || {idle} + {interval} * {count} || ' s'"))])
         .await;
     assert!(texts(&outcome).contains("after 90 s"), "{outcome:?}");
+    let outcome = applier.run(vec![execute(1, "SHOW tcp_user_timeout")]).await;
+    assert!(texts(&outcome).contains("90000"), "{outcome:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_waits_for_its_own_orphaned_session() -> Result<()> {
+    let server = Postgres::start(&["fsync=off"])?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let address = Address::parse(&format!("postgres://postgres@{}/postgres", listener.local_addr()?))?;
+    let (cut, is_cut) = watch::channel(false);
+    let port = server.port();
+    // While the first connection is cut, only the applier's side of it is closed.
+    tokio::spawn(async move {
+        while let Ok((mut applier, _)) = listener.accept().await {
+            let (mut is_cut, is_first) = (is_cut.clone(), !*is_cut.borrow());
+            tokio::spawn(async move {
+                let mut postgres = TcpStream::connect(("127.0.0.1", port)).await?;
+                tokio::select! {
+                    _ = tokio::io::copy_bidirectional(&mut applier, &mut postgres) => return Ok(()),
+                    _ = is_cut.wait_for(|is_cut| *is_cut), if is_first => {}
+                }
+                drop(applier);
+                is_cut.wait_for(|is_cut| !is_cut).await?;
+                anyhow::Ok(())
+            });
+        }
+    });
+    let mut applier = Applier::new(address, "sequeld test".to_owned());
+    applier.connect().await?;
+    cut.send_replace(true);
+    applier.lost().await;
+    let waited = applier.connect().await;
+    assert!(
+        matches!(&waited, Err(DatabaseError::Unavailable(text)) if text.contains("last session")),
+        "{waited:?}"
+    );
+    cut.send_replace(false);
+    applier.connect().await?;
     Ok(())
 }
 

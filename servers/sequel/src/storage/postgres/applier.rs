@@ -29,6 +29,8 @@ pub struct Applier {
     name: String,
     link: Option<Link>,
     has_logged_in: bool,
+    /// The process of the last session, which PostgreSQL keeps for a while if the connection is cut.
+    process: Option<i32>,
     /// The message that cancels the statement of the current session.
     cancel: watch::Sender<Bytes>,
     history: History,
@@ -60,6 +62,7 @@ impl Applier {
             name,
             link: None,
             has_logged_in: false,
+            process: None,
             cancel: watch::Sender::default(),
             history: History::default(),
             redefinitions: Redefinitions::default(),
@@ -133,11 +136,12 @@ impl Applier {
             error => error,
         })?;
         self.has_logged_in = true;
-        lock::acquire(&mut link).await?;
+        lock::acquire(&mut link, self.process).await?;
         Ok(link)
     }
 
     fn begin_session(&mut self, link: Link) {
+        self.process = link.process();
         self.cancel.send_replace(link.cancel.clone());
         (self.link, self.prepared, self.history) = (Some(link), Prepared::default(), History::default());
     }

@@ -20,9 +20,13 @@ const SHARE: &str = "SELECT pg_catalog.pg_try_advisory_lock_shared(1936028021)";
 const UNLOCK: &str = "SELECT pg_catalog.pg_advisory_unlock(1936028021)";
 const UNSHARE: &str = "SELECT pg_catalog.pg_advisory_unlock_shared(1936028021)";
 
-const HOLDER: &str = "SELECT coalesce((SELECT format('%s, process %s at %s', a.application_name, a.pid, coalesce(host(a.client_addr), 'this machine')) \
-     FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 AND l.granted \
-     AND a.datname = current_database() LIMIT 1), 'somebody')";
+/// The process, the description and the application of the holder. During a write, the application is the client's.
+const HOLDER: &str = "SELECT unnest(ARRAY[pid::text, format('process %s at %s', pid, coalesce(host(client_addr), 'this machine')), application_name]) \
+     FROM (SELECT a.* FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE l.locktype = 'advisory' AND l.objid = 1936028021 \
+     AND l.granted AND a.datname = current_database() LIMIT 1) holder";
+
+/// The application of the session that holds the lock during a copy.
+const COPY: &str = "sequeld copy";
 
 /// The other databases of this PostgreSQL that a server has locked.
 const NEIGHBOURS: &str = "SELECT d.datname FROM pg_locks l JOIN pg_database d ON d.oid = l.database \
@@ -35,16 +39,51 @@ pub(crate) struct Exclusion {
 }
 
 impl Exclusion {
-    /// Keeps servers out of a database. They report `name` as the holder.
-    pub(crate) async fn begin(address: &Address, name: &str) -> Result<Self, DatabaseError> {
-        let mut link = open(address, name).await?;
-        acquire(&mut link).await?;
+    /// Keeps servers out of a database while it is copied.
+    pub(crate) async fn for_copy(address: &Address) -> Result<Self, DatabaseError> {
+        let mut link = open(address, COPY).await?;
+        acquire(&mut link, None).await?;
         Ok(Self { _link: link })
     }
 }
 
-/// Takes the lock, or names its holder.
-pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
+/// The session that has the lock.
+struct Holder {
+    process: Option<i32>,
+    name: String,
+}
+
+impl Holder {
+    fn of(rows: &[Option<String>]) -> Self {
+        let [Some(process), Some(place), application] = rows else {
+            return Self { process: None, name: "somebody".to_owned() };
+        };
+        let name = match application {
+            Some(application) if application.starts_with("sequeld") => format!("{application}, {place}"),
+            _ => place.clone(),
+        };
+        Self { process: process.parse().ok(), name }
+    }
+
+    /// A server gives up only for another server. Its own session and a copy will end.
+    fn error(self, previous: Option<i32>) -> DatabaseError {
+        let Self { process, name } = self;
+        if previous.is_some() && process == previous {
+            DatabaseError::Unavailable(format!(
+                "PostgreSQL has not yet ended this server's last session: {name}"
+            ))
+        } else if name.starts_with(&format!("{COPY},")) {
+            DatabaseError::Unavailable(format!("a copy is being written to this database: {name}"))
+        } else {
+            DatabaseError::Refused(format!(
+                "another sequeld serves this database already: {name}. Each needs a database of its own"
+            ))
+        }
+    }
+}
+
+/// Takes the lock, or names its holder. `previous` is the process of this server's last session.
+pub(super) async fn acquire(link: &mut Link, previous: Option<i32>) -> Result<(), DatabaseError> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     let mut told = false;
     loop {
@@ -59,14 +98,15 @@ pub(super) async fn acquire(link: &mut Link) -> Result<(), DatabaseError> {
             }
             return Ok(());
         }
-        let holder = answers[1].first().cloned().flatten().unwrap_or_default();
+        let holder = Holder::of(&answers[1]);
         if !std::mem::replace(&mut told, true) {
-            tracing::info!(holder, "the database is locked; waiting up to {LOCK_TIMEOUT:?} for it");
+            tracing::info!(
+                holder = holder.name,
+                "the database is locked; waiting up to {LOCK_TIMEOUT:?} for it"
+            );
         }
         if Instant::now() >= deadline {
-            return Err(DatabaseError::Refused(format!(
-                "another sequeld serves this database already: {holder}. Each needs a database of its own"
-            )));
+            return Err(holder.error(previous));
         }
         sleep(Duration::from_millis(250)).await;
     }
@@ -105,4 +145,22 @@ pub(super) async fn instance(link: &mut Link) -> Result<Option<Instance>, Databa
     };
     let found = answers.next().zip(answers.next()).zip(answers.next());
     Ok(found.map(|((system, database), started)| Instance { system, database, started }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_server_is_a_reason_to_exit() {
+        let holder = |application: &str| {
+            Holder::of(&["7", "process 7 at db", application].map(|row| Some(row.to_owned())))
+        };
+        assert!(matches!(holder("sequeld copy").error(None), DatabaseError::Unavailable(_)));
+        assert!(matches!(holder("psql").error(Some(7)), DatabaseError::Unavailable(_)));
+        assert!(matches!(holder("sequeld copy2").error(Some(8)), DatabaseError::Refused(_)));
+        assert!(matches!(Holder::of(&[]).error(None), DatabaseError::Refused(_)));
+        let names = ["sequeld a", "psql", ""].map(|application| holder(application).name);
+        assert_eq!(names, ["sequeld a, process 7 at db", "process 7 at db", "process 7 at db"]);
+    }
 }

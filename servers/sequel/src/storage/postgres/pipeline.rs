@@ -177,6 +177,11 @@ impl Link {
         Self { stream, buffer: BytesMut::with_capacity(64 * 1024), cancel: [CANCEL, key].concat().into() }
     }
 
+    /// The process id of the session.
+    pub(super) fn process(&self) -> Option<i32> {
+        self.cancel[CANCEL.len()..].first_chunk().copied().map(i32::from_be_bytes)
+    }
+
     /// Sends a pipeline, and waits until PostgreSQL is ready again.
     pub(super) async fn exchange(&mut self, pipeline: Pipeline) -> Answers {
         let Pipeline { mut out, capture, .. } = pipeline;

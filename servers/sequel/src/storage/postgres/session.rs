@@ -63,7 +63,7 @@ const OWN: &[(&str, &str)] = &[
 /// Settings of the connection itself. A request has no timeout, which would fire only on some servers, except
 /// while it waits for a lock: then the server reports that, and retries. A dead server's transaction ends
 /// soon, and plans do not depend on what other sessions read. In a partition, PostgreSQL ends the session and
-/// its lock before this server's own keepalive gives up, or the server would be locked out when it reconnects.
+/// its lock in about the time that this server takes to give up the connection.
 const SESSION: &[(&str, &str)] = &[
     ("default_transaction_read_only", "off"),
     ("synchronous_commit", "off"),
@@ -75,6 +75,8 @@ const SESSION: &[(&str, &str)] = &[
     ("tcp_keepalives_idle", "30"),
     ("tcp_keepalives_interval", "10"),
     ("tcp_keepalives_count", "6"),
+    // Keepalive does not run while a response is unacknowledged.
+    ("tcp_user_timeout", "90s"),
     ("synchronize_seqscans", "off"),
     ("max_parallel_workers_per_gather", "0"),
     ("row_security", "on"),
