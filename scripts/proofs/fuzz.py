@@ -10,7 +10,7 @@ from proof import Outcome, Part, Slice
 GOAL_SECONDS = 600
 SLICE_SECONDS = 60
 # Not the corpora, which the run itself changes.
-HARNESS_FILES = ("tests/fuzzing/src", "tests/fuzzing/instrument", "tests/fuzzing/profile.toml")
+HARNESS_FILES = ("tests/fuzzing/src", "tests/fuzzing/instrument", "tests/fuzzing/profile.toml", "scripts/proofs/fuzz_engine.py")
 
 binaries: dict[Target, Path] = {}
 

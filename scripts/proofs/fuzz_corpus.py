@@ -2,8 +2,9 @@
 
 import fcntl
 import os
-from collections import Counter
 from collections.abc import Iterable, Mapping
+from functools import reduce
+from operator import or_
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,7 +14,8 @@ BUDGET_BYTES = 12 << 10
 LINE_COST = 32
 HEADER = "# Edges reached, by target: its samples, its corpus, all inputs of the run (docs/testing/fuzzing.md).\n"
 
-Edges = Mapping[bytes, frozenset[int]]
+# A bit for each edge. Sets would take gigabytes, and libFuzzer's peak of memory begins at that of its parent.
+Edges = Mapping[bytes, int]
 
 
 class Coverage(NamedTuple):
@@ -35,25 +37,29 @@ def write_corpus(file: Path, corpus: Mapping[bytes, str]) -> None:
     write_atomic(file, "".join(f"{case.hex()} # {note}\n" if note else f"{case.hex()}\n" for case, note in sorted(corpus.items())))
 
 
-def reached(edges: Edges, inputs: Iterable[bytes]) -> set[int]:
-    return set().union(*(edges[case] for case in inputs))
+def bitmaps(rows: Iterable[Iterable[int]]) -> list[int]:
+    """Numbers the edges densely, since a target reaches few of those in its binary."""
+    bits: dict[int, int] = {}
+    return [sum(1 << bits.setdefault(edge, len(bits)) for edge in set(row)) for row in rows]
+
+
+def reached(edges: Edges, inputs: Iterable[bytes]) -> int:
+    return reduce(or_, (edges[case] for case in inputs), 0)
 
 
 def improved(corpus: Mapping[bytes, str], edges: Edges, budget: int = BUDGET_BYTES) -> Mapping[bytes, str]:
     """A greedy set cover, by new edges per byte. The corpus stays as it is unless that reaches more."""
     chosen = {case: note for case, note in corpus.items() if note}
-    gains, covered = edges, frozenset(reached(edges, chosen))
-    while gains := {case: new for case, own in gains.items() if len(case) <= budget and (new := own - covered)}:
-        _, best = max((len(new) / (len(case) + LINE_COST), case) for case, new in gains.items())
+    gains, covered = edges, reached(edges, chosen)
+    while gains := {case: new for case, own in gains.items() if len(case) <= budget and (new := own & ~covered)}:
+        _, best = max((new.bit_count() / (len(case) + LINE_COST), case) for case, new in gains.items())
         chosen[best], covered = "", gains[best]
         budget -= len(best)
     # Later choices make many of the earlier ones redundant.
-    counts = Counter(edge for case in chosen for edge in edges[case])
     for case in sorted(chosen, key=len, reverse=True):
-        if not chosen[case] and all(counts[edge] > 1 for edge in edges[case]):
+        if not chosen[case] and not edges[case] & ~reached(edges, chosen.keys() - {case}):
             del chosen[case]
-            counts.subtract(edges[case])
-    return chosen if len(counts) > len(reached(edges, corpus)) else corpus
+    return chosen if reached(edges, chosen).bit_count() > reached(edges, corpus).bit_count() else corpus
 
 
 def read_coverage(file: Path) -> dict[str, Coverage]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from fuzz_corpus import (
     Coverage,
     Edges,
+    bitmaps,
     improved,
     reached,
     read_corpus,
@@ -60,7 +61,7 @@ def run_target(target: Target, binary: Path, cpu_seconds: float, keep: bool) -> 
         except CrashError as crash:
             return Result(finding=engine.keep_finding(crash))
     kept = improved(corpus, edges) if keep else corpus
-    coverage = Coverage(*(len(reached(edges, inputs)) for inputs in (samples, kept, edges)))
+    coverage = Coverage(*(reached(edges, inputs).bit_count() for inputs in (samples, kept, edges)))
     if keep:
         write_corpus(target.corpus, kept)
         record_coverage(COVERAGE, target.name, coverage)
@@ -116,9 +117,9 @@ class Engine:
             raise SystemExit(f"the longest input of {self.target.name} has not reached it whole: see `max_length` in tests/fuzzing")
         # The features above those of the counters are depths of the stack.
         limit = 8 * self._number(r"\((\d+) inline 8-bit counters\)")
-        rows = [line.split()[2:] for line in control.read_text().splitlines() if line.startswith("FT ")]
-        edges = (frozenset(edge for edge in map(int, row) if edge < limit) for row in rows)
-        return dict(zip(files.values(), edges, strict=True))
+        with control.open() as lines:
+            rows = (map(int, line.split()[2:]) for line in lines if line.startswith("FT "))
+            return dict(zip(files.values(), bitmaps((edge for edge in row if edge < limit) for row in rows), strict=True))
 
     def keep_finding(self, crash: CrashError) -> str:
         """Saves the log and the input of the call that has failed, and describes it in one line."""

@@ -1,10 +1,11 @@
 """Tests of the search for fuzz targets, and of their corpora."""
 
 import tempfile
+import tracemalloc
 import unittest
 from pathlib import Path
 
-from fuzz_corpus import improved, read_corpus, read_coverage, write_corpus
+from fuzz_corpus import bitmaps, improved, read_corpus, read_coverage, write_corpus
 from fuzz_engine import COVERAGE, FINDING_NOTE
 from fuzz_targets import HARNESS, find_targets, tests_in
 
@@ -12,7 +13,7 @@ TARGET = "#[test]\nfn one() {\n    fuzz!(samples, check);\n}\n"
 
 
 def edges(**inputs):
-    return {name.encode(): frozenset(own) for name, own in inputs.items()}
+    return dict(zip(map(str.encode, inputs), bitmaps(inputs.values()), strict=True))
 
 
 class Targets(unittest.TestCase):
@@ -45,6 +46,14 @@ class Corpus(unittest.TestCase):
 
     def test_it_changes_only_for_more_edges(self):
         self.assertEqual(improved({b"long": ""}, edges(long=[1], a=[1])), {b"long": ""})
+
+    def test_the_choice_takes_little_memory(self):
+        """libFuzzer inherits this process's peak of memory, and would report it as a finding."""
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        measured = edges(**{str(case): range(800 * case, 1_600_000, 800) for case in range(200)})
+        self.assertEqual(improved({}, measured), {b"0": ""})
+        self.assertLess(tracemalloc.get_traced_memory()[1], 200 * 2000 * 4)
 
     def test_it_is_written_as_the_harness_reads_it(self):
         with tempfile.TemporaryDirectory() as folder:
