@@ -47,8 +47,9 @@ impl Replacement {
 
     /// The new directory must be durable, and both must be closed.
     pub(super) fn commit(&self) -> Result<(), RecoverError> {
-        let _old = self.lock_target()?;
+        let old = self.lock_target()?;
         rename(&self.path(), &ready(&self.target))?;
+        drop(old);
         self.swap()
     }
 
@@ -61,6 +62,7 @@ impl Replacement {
         }
     }
 
+    /// The old lock must be closed: NFS cannot remove a directory with an open file.
     fn swap(&self) -> Result<(), RecoverError> {
         remove(&self.target)?;
         rename(&ready(&self.target), &self.target)
@@ -83,7 +85,7 @@ pub(super) fn complete(target: &Path) -> Result<(), RecoverError> {
     let replacement = Replacement::claim(target)?;
     // Another process may have completed it before the claim.
     if ready(target).exists() {
-        let _old = replacement.lock_target()?;
+        drop(replacement.lock_target()?);
         replacement.swap()?;
     }
     Ok(())
