@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
 use quorumkv_node::budget::Charge;
+use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;
@@ -77,8 +78,8 @@ pub(super) struct Owner {
     link: Option<ForwardingLink>,
     /// The number of forwarding links opened so far.
     link_number: u64,
-    /// The followers' forwarding links to this server.
-    links: HashMap<u32, mpsc::Sender<Vec<LeaderReply>>>,
+    /// The followers' forwarding links to this server, at most one of each.
+    links: HashMap<u32, (NodeId, mpsc::Sender<Vec<LeaderReply>>)>,
     /// The pod of this server, if it runs in a StatefulSet.
     pod: Option<Pod>,
     discovery: Discovery,
@@ -400,7 +401,10 @@ impl Owner {
             Event::LinkRequested { server, leader_replies, reply } => {
                 let opened = self.keeper.open_link(server);
                 if let Some((_, link)) = opened {
-                    self.links.insert(link, leader_replies);
+                    // The core now ignores the previous link. That may be the one which the follower uses,
+                    // if this is an abandoned attempt that was delayed. Closing it makes the follower reconnect.
+                    self.links.retain(|_, (follower, _)| *follower != server);
+                    self.links.insert(link, (server, leader_replies));
                 }
                 // The other server may be gone. Then the link is closed.
                 let _ = reply.send(opened);

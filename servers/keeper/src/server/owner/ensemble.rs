@@ -191,7 +191,7 @@ impl Owner {
             batches.entry(link).or_default().push(reply);
         }
         for (link, batch) in batches {
-            if self.links.get(&link).is_some_and(|queue| queue.try_send(batch).is_err()) {
+            if self.links.get(&link).is_some_and(|(_, queue)| queue.try_send(batch).is_err()) {
                 self.links.remove(&link);
             }
         }
