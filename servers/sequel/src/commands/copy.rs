@@ -61,15 +61,24 @@ impl Copy {
         let target = database_location(&self.database)?;
         let security = &self.security.open()?;
         let source = self.source(security)?;
+        // First, so that a mistake in --from does not leave the log retaining requests.
+        connect(&source, &[]).await.map_err(|error| {
+            CommandError::Other(format!(
+                "{error}\nThe server of --from must be serving (`sequeld status`), and a login needs \
+                 postgres://USER@HOST:PORT/NAME with --secret-file"
+            ))
+        })?;
         let about = self.retain_requests(&target, security).await?;
-        let copied = async {
-            match &target {
-                DatabaseLocation::Sqlite(path) => copy_file(&source, path).await,
-                DatabaseLocation::Postgres(target) => dump(&source, target).await,
-            }
+        let copied = match &target {
+            DatabaseLocation::Sqlite(path) => copy_file(&source, path).await,
+            DatabaseLocation::Postgres(target) => dump(&source, target).await,
         };
-        copied.await.map_err(|error| CommandError::Other(format!(
-"{error}\nThe server of --from must be serving (`sequeld status`), and a login needs postgres://USER@HOST:PORT/NAME with --secret-file. Requests are retained for {}: if you give up, run `sequeld forget`", self.name)))?;
+        copied.map_err(|error| {
+            CommandError::Other(format!(
+                "{error}\nRequests are retained for {}: if you give up, run `sequeld forget`",
+                self.name
+            ))
+        })?;
         if about.outvoted || about.difference.is_some() {
             let connect = connect_string(&self.zookeeper)?;
             let session = session(&connect, security).await?;

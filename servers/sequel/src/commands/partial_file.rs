@@ -1,6 +1,7 @@
 //! A SQLite database that is being downloaded. It gets its final name only once it is complete.
 
 use std::fs::{self, TryLockError};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::path::{Path, PathBuf};
 
 use tokio::fs::File;
@@ -39,7 +40,7 @@ impl PartialFile {
         self.file.write_all(bytes).await.map_err(io(format!("write {}", self.path.display())))
     }
 
-    /// Gives it its final name, unless a server has created a database there meanwhile.
+    /// Gives it its final name durably, unless a server has created a database there meanwhile.
     pub(super) async fn install(mut self) -> Result<(), CommandError> {
         let failed = || io(format!("write {}", self.path.display()));
         self.file.flush().await.map_err(failed())?;
@@ -50,7 +51,13 @@ impl PartialFile {
             return Err(error);
         }
         fs::rename(&self.path, &self.target)
-            .map_err(io(format!("rename the copy to {}", self.target.display())))
+            .map_err(io(format!("rename the copy to {}", self.target.display())))?;
+        let directory = self.target.with_file_name(".");
+        match fs::File::open(directory).and_then(|directory| directory.sync_all()) {
+            // SQLite also works in a directory that cannot be read or synced.
+            Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
+            synced => synced.map_err(io(format!("sync the directory of {}", self.target.display()))),
+        }
     }
 }
 

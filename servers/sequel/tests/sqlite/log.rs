@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
+use quorumkv_tests::zookeeper::ReservedPort;
 
 use crate::operator::{Log, sequeld, status, text, until};
 
@@ -203,6 +204,27 @@ fn executed_requests_are_deleted_and_a_server_that_lacks_them_takes_a_copy() -> 
     ensure!(copied.status.success(), "{}", text(&copied));
     servers.restart(1)?;
     assert_eq!(log.rows(&servers, 1)?, 1_200);
+    Ok(())
+}
+
+#[test]
+fn a_failed_copy_names_the_side_that_is_at_fault() -> Result<()> {
+    let servers = Servers::start(1, Kind::Sqlite)?;
+    let failure = |from: &str, file: &str| {
+        let target = format!("--database={}", servers.directory().join(file).display());
+        let copy =
+            sequeld(&["copy", "--from", from, &target, "--zookeeper", &servers.zookeeper, "--name=new"])?;
+        ensure!(copy.status.code() == Some(1), "{}", text(&copy));
+        Ok(text(&copy))
+    };
+    let closed = ReservedPort::reserve()?;
+    let source = failure(&format!("postgres@127.0.0.1:{}/shop", closed.port()), "new.db")?;
+    ensure!(source.contains("--from") && !source.contains("retained"), "{source}");
+    ensure!(!status(&servers)?.contains("new"), "requests are retained for a copy that has not begun");
+
+    let target = failure(&servers.url(0), "missing/new.db")?;
+    ensure!(target.contains("cannot create") && !target.contains("--from"), "{target}");
+    ensure!(target.contains("retained for new") && status(&servers)?.contains("new"), "{target}");
     Ok(())
 }
 

@@ -1,6 +1,9 @@
-//! A PostgreSQL database that is replaced by a copy or a backup resumes with the same rows and sequences.
+//! A database that is replaced by a copy or a backup resumes with the same rows and sequences.
+
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorumkv_tests::cluster::sequeld_binary;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::operator::{Log, directly, sequeld, status, text, until};
@@ -71,11 +74,30 @@ fn a_backup_whose_sequences_are_ahead_is_a_valid_start() -> Result<()> {
     lose_database(&mut servers, 1)?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), ahead)?;
-    let mut restore = std::process::Command::new("psql");
+    let mut restore = Command::new("psql");
     restore.args(["-X", "-v", "ON_ERROR_STOP=1", "-d", &servers.database(1), "-f"]).arg(file.path());
     let restored = restore.output()?;
     ensure!(restored.status.success(), "{}", text(&restored));
     servers.restart(1)?;
     log.execute(&servers, 1, INSERT)?;
     expect_equal(&servers, &log, 3)
+}
+
+/// Until the directory is synced, a power cut can undo the rename that completes the copy.
+#[test]
+fn a_copied_file_is_complete_only_when_its_directory_is_synced() -> Result<()> {
+    let servers = Servers::start(1, Kind::Sqlite)?;
+    // EINVAL is the answer of a file system that never syncs directories.
+    for (error, status, message) in [("EIO", 1, "cannot sync the directory"), ("EINVAL", 0, "is complete")] {
+        let folder = tempfile::tempdir()?;
+        let mut copy = Command::new("strace");
+        copy.args(["-f", "--trace=fsync", &format!("--inject=fsync:error={error}"), "-P"]).arg(folder.path());
+        copy.arg(sequeld_binary()?).args(["copy", "--from", &servers.url(0), "--database=shop.db"]);
+        copy.args(["--zookeeper", &servers.zookeeper, "--name", error]);
+        let copied = copy.current_dir(&folder).output().context("strace must be installed")?;
+        let printed = text(&copied);
+        ensure!(printed.contains("(INJECTED)") && printed.contains(message), "{printed}");
+        assert_eq!(copied.status.code(), Some(status), "{printed}");
+    }
+    Ok(())
 }

@@ -19,9 +19,15 @@ fn minority_rejects_clients_until_it_is_repaired(kind: Kind) -> Result<()> {
 
     servers.kill(2)?;
     until("it is away", || Ok(status(&servers)?.contains("away")))?;
-    let postgres = servers.servers[2].postgres.as_ref();
-    let database = postgres.map_or_else(|| servers.database(2) + "2", |postgres| postgres.url("postgres"));
-    let from = servers.url(0) + "_misspelt";
+    // The copy fails only after it has begun to retain requests.
+    let database = match &servers.servers[2].postgres {
+        Some(postgres) => {
+            postgres.run("psql", &["-d", &postgres.url("postgres"), "-c", "CREATE TABLE t ()"])?;
+            postgres.url("postgres")
+        }
+        None => servers.database(2) + ".missing/shop.db",
+    };
+    let from = servers.url(0);
     let copied = sequeld(&[
         "copy",
         "--from",
