@@ -202,10 +202,11 @@ fn anything_as_everything() {
     fuzz!(samples, |case: &mut Case| decode_as_everything(&case.bytes));
 }
 
-/// The bodies in a stream that comes in chunks as long as `chunks` says, over and over; and how it ends.
-fn cut(stream: &[u8], chunks: &[u8]) -> (Vec<Bytes>, Result<usize, FrameError>) {
+/// Appends the bodies in a stream that comes in chunks as long as `chunks` says, over and over. Returns them,
+/// and how the stream ends.
+fn cut(stream: &[u8], chunks: &[u8], mut bodies: Vec<Bytes>) -> (Vec<Bytes>, Result<usize, FrameError>) {
     let decoder = FrameDecoder::new(LIMIT);
-    let (mut buffer, mut bodies, mut rest) = (BytesMut::new(), Vec::new(), stream);
+    let (mut buffer, mut rest) = (BytesMut::new(), stream);
     let mut lengths = chunks.iter().cycle();
     while !rest.is_empty() {
         let length = lengths.next().map_or(rest.len(), |&length| usize::from(length).max(1));
@@ -236,9 +237,11 @@ fn frames_in_chunks() {
     fuzz!(samples, |case: &mut Case| {
         let (count, rest) = case.bytes.split_first().unwrap_or((&0, &[]));
         let (chunks, stream) = rest.split_at(usize::from(*count % 8).min(rest.len()));
-        let ((bodies, end), taken) = peak_of(|| cut(stream, chunks));
+        // The list of bodies is the test's memory, not the decoder's.
+        let room = Vec::with_capacity(stream.len() / frame::HEADER_LENGTH);
+        let ((bodies, end), taken) = peak_of(|| cut(stream, chunks, room));
         assert!(taken <= 16 * stream.len() + (8 << 10), "{} bytes took {taken}", stream.len());
-        let whole = cut(stream, &[]);
+        let whole = cut(stream, &[], Vec::new());
         assert_eq!((&bodies, &end), (&whole.0, &whole.1), "chunking changed the result");
         let mut again = BytesMut::new();
         for body in &bodies {
