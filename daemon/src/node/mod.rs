@@ -7,6 +7,8 @@ mod block_reply;
 mod call;
 mod cold_reader;
 mod events;
+#[cfg(test)]
+pub(crate) mod for_tests;
 mod freshness;
 mod health;
 mod load;

@@ -1,17 +1,11 @@
-use quorumkv_node::Tasks;
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::Membership;
-use quorumkv_state::{Options, State};
 use tempfile::TempDir;
-use tokio::sync::mpsc::{UnboundedReceiver, channel, unbounded_channel};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
-use crate::command_line::CommandLine;
-use crate::config::{Config, PROFILE};
 use crate::coordination;
-use crate::metrics::Metrics;
-use crate::node::Parts;
+use crate::node::for_tests;
 
 /// An election in which this node's znode is the lowest, and ZooKeeper does not answer.
 struct Seat {
@@ -22,28 +16,12 @@ struct Seat {
 
 fn seat() -> Seat {
     let directory = TempDir::new().expect("a directory");
-    let path = directory.path().to_str().expect("a path in UTF-8");
-    let flags = ["kvd", "--data-dir", path, "--zookeeper", "127.0.0.1:1"];
-    let matches = PROFILE.command::<CommandLine>().try_get_matches_from(flags).expect("flags");
-    let config = Config::from_matches(&matches).expect("settings");
-    let state = State::open(&directory.path().join("state"), Options::with_cache(1 << 20)).expect("a state");
-    let tasks = Tasks::default();
-    let of_coordination = coordination::Config::new(config.zookeeper.clone(), config.advertise.clone());
-    let (coordinator, _) = Coordinator::start(of_coordination, &tasks);
-    let node = Node::new(Parts {
-        id: NodeId::new(1),
-        config,
-        state,
-        events: channel(1).0,
-        peers: channel(1).0,
-        routes: Arc::default(),
-        metrics: Arc::new(Metrics::new()),
-        tasks,
-        stopping: CancellationToken::new(),
-    });
+    let (config, node) = (for_tests::config(directory.path()), for_tests::node(directory.path()));
+    let of_coordination = coordination::Config::new(config.zookeeper, config.advertise);
+    let (coordinator, _) = Coordinator::start(of_coordination, &node.tasks);
     #[allow(clippy::disallowed_methods, reason = "a test sends a handful")]
     let (done_in, done) = unbounded_channel();
-    let mut election = Election::new(Arc::new(node), coordinator, done_in, Duration::from_secs(1));
+    let mut election = Election::new(node, coordinator, done_in, Duration::from_secs(1));
     election.is_lowest = true;
     Seat { election, done, _directory: directory }
 }

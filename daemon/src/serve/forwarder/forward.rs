@@ -53,6 +53,11 @@ impl Forward {
         self.call.deadline
     }
 
+    /// The bytes of its keys and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.call.operation.bytes()
+    }
+
     /// Whether no client waits for the response any more.
     pub(super) fn is_abandoned(&self) -> bool {
         self.call.reply.is_abandoned()
@@ -149,7 +154,7 @@ impl Forward {
         let is_large =
             self.call.operation.command().is_some_and(|command| command.protocol() >= LARGE_ENTRIES);
         let work = if is_large { LARGE_ENTRY_TIME } else { Duration::ZERO };
-        work + Duration::from_micros(self.call.operation.bytes() as u64)
+        work + Duration::from_micros(self.bytes() as u64)
     }
 
     /// Responds with a timeout.

@@ -6,6 +6,8 @@
 //! reach it.
 
 mod forward;
+#[cfg(test)]
+mod tests;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +24,7 @@ use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Limits, Role};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
 use tokio_util::task::TaskTracker;
 
 pub(crate) use forward::{MIN_REDIRECT_TIME, mark_uncertain};
@@ -32,6 +34,10 @@ use forward::{Forward, LEADER_TIMEOUT};
 
 /// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
 const QUEUED_REQUESTS: usize = 16_384;
+
+/// A batch ends at this size. While its write blocks, later requests are certainly not applied, and free their memory
+/// when they expire.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// How often to check deadlines. A response may come this much late.
 const EXPIRY_SCAN: Duration = Duration::from_millis(25);
@@ -71,14 +77,27 @@ impl Forwarder {
 /// The node is shutting down, so there is nothing left to forward.
 struct ShuttingDown;
 
-/// The sending half of the connection to the leader.
+/// The connection to the leader.
 struct Link<'a> {
     /// The leader's address.
     leader: &'a str,
     /// The negotiated protocol version.
     protocol: u16,
+    reader: Reader,
     writer: Writer,
     buffer: BytesMut,
+    /// The requests up to this correlation have been sent on it.
+    sent: u64,
+    expiry: Interval,
+}
+
+impl<'a> Link<'a> {
+    fn new(leader: &'a str, protocol: u16, reader: Reader, writer: Writer) -> Self {
+        let mut expiry = interval(EXPIRY_SCAN);
+        // It is not polled while no request waits.
+        expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { leader, protocol, reader, writer, buffer: BytesMut::new(), sent: 0, expiry }
+    }
 }
 
 /// The unanswered requests, by the correlation under which they are sent.
@@ -99,24 +118,22 @@ struct Pending {
 /// Forwards the requests in `queue` until the node exits.
 pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
     let leadership = node.topology.watch_leadership();
-    let mut pending = Pending {
-        node,
-        queue,
-        leadership,
-        forwards: BTreeMap::new(),
-        next: 0,
-        lost: None,
-        heard: Instant::now(),
-        probed: false,
-    };
-    while let Ok(()) = pending.serve_leader().await {}
+    Pending::new(node, queue, leadership).run().await;
 }
 
 impl Pending {
-    fn add(&mut self, forward: Forward) -> u64 {
+    fn new(node: Arc<Node>, queue: Receiver<Forward>, leadership: watch::Receiver<Leadership>) -> Self {
+        let (forwards, heard) = (BTreeMap::new(), Instant::now());
+        Self { node, queue, leadership, forwards, next: 0, lost: None, heard, probed: false }
+    }
+
+    async fn run(mut self) {
+        while let Ok(()) = self.serve_leader().await {}
+    }
+
+    fn add(&mut self, forward: Forward) {
         self.next += 1;
         self.forwards.insert(self.next, forward);
-        self.next
     }
 
     /// Serves the current leader until there is another.
@@ -145,8 +162,8 @@ impl Pending {
             Some(Err(error)) => error,
             Some(Ok((reader, writer, welcome))) => {
                 self.lost = None;
-                let link = Link { leader, protocol: welcome.version, writer, buffer: BytesMut::new() };
-                let Err(error) = self.serve_connection(reader, link).await else {
+                let link = Link::new(leader, welcome.version, reader, writer);
+                let Err(error) = self.serve_connection(link).await else {
                     return Ok(false);
                 };
                 self.lost = Some(match &error {
@@ -171,9 +188,7 @@ impl Pending {
             tokio::select! {
                 output = &mut something => return Ok(Some(output)),
                 changed = self.leadership.changed() => return changed.map(|()| None).map_err(|_| ShuttingDown),
-                forward = self.queue.recv() => {
-                    self.add(forward.ok_or(ShuttingDown)?);
-                }
+                forward = self.queue.recv() => self.add(forward.ok_or(ShuttingDown)?),
                 _ = expiry.tick() => self.expire(),
             }
         }
@@ -195,36 +210,28 @@ impl Pending {
     }
 
     /// Forwards over one connection, until it breaks (an error) or the leadership changes.
-    async fn serve_connection(
-        &mut self,
-        mut reader: Reader,
-        mut link: Link<'_>,
-    ) -> Result<(), ConnectionError> {
-        let mut expiry = interval(EXPIRY_SCAN);
-        // It is not polled while no request waits.
-        expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    async fn serve_connection(&mut self, mut link: Link<'_>) -> Result<(), ConnectionError> {
         let mut batch = Vec::new();
         self.on_sign_of_life();
-        let unanswered: Vec<u64> = self.forwards.keys().copied().collect();
-        if !self.send(unanswered, &mut link).await? {
-            return Ok(());
-        }
         loop {
+            // Further requests may arrive during each write.
+            while link.sent < self.next {
+                if !self.send(&mut link).await? {
+                    return Ok(());
+                }
+            }
             tokio::select! {
                 changed = self.leadership.changed() => return changed.map_err(|_| ConnectionError::Closed),
                 count = self.queue.recv_many(&mut batch, frames::COALESCED_MESSAGES) => {
                     if count == 0 {
                         return Err(ConnectionError::Closed);
                     }
-                    let numbers: Vec<u64> = batch.drain(..).map(|forward| self.add(forward)).collect();
-                    if !self.send(numbers, &mut link).await? {
-                        return Ok(());
-                    }
+                    batch.drain(..).for_each(|forward| self.add(forward));
                 }
                 // Cancel safe: the reader keeps the received part of a frame. A keepalive is no sign of life,
                 // because a leader also sends them while it reads no requests.
-                response = frames::receive_skipping_keepalives(&mut reader) => self.answer(response?, link.leader)?,
-                _ = expiry.tick(), if !self.forwards.is_empty() => {
+                response = frames::receive_skipping_keepalives(&mut link.reader) => self.answer(response?, link.leader)?,
+                _ = link.expiry.tick(), if !self.forwards.is_empty() => {
                     self.expire();
                     if self.should_probe()? {
                         self.probed = true;
@@ -265,14 +272,22 @@ impl Pending {
         Ok(!self.probed)
     }
 
-    /// Sends the requests with these correlations. Returns false if the leadership changed before all was
-    /// written: a leader that has stopped reading must not keep the requests from the next one.
-    async fn send(&mut self, numbers: Vec<u64>, link: &mut Link<'_>) -> Result<bool, ConnectionError> {
-        let now = Instant::now();
+    /// Sends the next batch of requests. Returns false if the leadership changed before all was written: a
+    /// leader that has stopped reading must not keep the requests from the next one.
+    async fn send(&mut self, link: &mut Link<'_>) -> Result<bool, ConnectionError> {
         // No request was outstanding before these.
-        if self.forwards.len() == numbers.len() {
+        if self.forwards.first_key_value().is_none_or(|(&first, _)| first > link.sent) {
             self.on_sign_of_life();
         }
+        let (now, mut numbers, mut bytes) = (Instant::now(), Vec::new(), 0);
+        for (&number, forward) in self.forwards.range(link.sent + 1..) {
+            numbers.push(number);
+            bytes += forward.bytes();
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        link.sent = numbers.last().copied().unwrap_or(self.next);
         let envelope = |correlation| {
             let Entry::Occupied(mut forward) = self.forwards.entry(correlation) else { return None };
             // An older leader would close the connection, and with it fail the requests that it does support.
@@ -286,14 +301,27 @@ impl Pending {
         self.write(envelopes, link).await
     }
 
+    /// Reads responses meanwhile, because the leader stops reading while too many of them are unread. Deadlines
+    /// pass meanwhile too, also those of new requests.
     async fn write(
         &mut self,
         envelopes: Vec<AnyRequestEnvelope>,
         link: &mut Link<'_>,
     ) -> Result<bool, ConnectionError> {
-        tokio::select! {
-            sent = frames::send_all_to_peer(&mut link.writer, envelopes, &mut link.buffer) => sent.map(|()| true),
-            changed = self.leadership.changed() => changed.map(|()| false).map_err(|_| ConnectionError::Closed),
+        let sending = frames::send_all_to_peer(&mut link.writer, envelopes, &mut link.buffer);
+        tokio::pin!(sending);
+        loop {
+            tokio::select! {
+                // Most writes complete at once, and then nothing else is polled.
+                biased;
+                sent = &mut sending => return sent.map(|()| true),
+                changed = self.leadership.changed() => return changed.map(|()| false).map_err(|_| ConnectionError::Closed),
+                _ = link.expiry.tick() => self.expire(),
+                response = frames::receive_skipping_keepalives(&mut link.reader) => self.answer(response?, link.leader)?,
+                forward = self.queue.recv(), if self.forwards.len() < QUEUED_REQUESTS => {
+                    self.add(forward.ok_or(ConnectionError::Closed)?);
+                }
+            }
         }
     }
 
