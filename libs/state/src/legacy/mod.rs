@@ -8,6 +8,7 @@ mod error;
 mod foreign_files;
 pub(crate) mod journal;
 pub(crate) mod source;
+pub(crate) mod value_files;
 
 use std::time::{Duration, Instant};
 

@@ -3,17 +3,13 @@
 //! Its keyspaces have the keys and values of a [snapshot](crate::snapshot), with these differences:
 //!
 //! - `meta` begins with rows that are not replicated. The last of them, `a`, is the last applied entry.
-//! - A record with the flag 0x80 has a pointer in place of its value: the number of a file in `values/` u64, the offset
-//!   u64, the length there u32, the value's length u32, and the CRC32C there u32. Unequal lengths mean LZ4.
+//! - A record may have a [pointer](super::value_files) in place of its value.
 //! - The formats 2 and 3 have neither `past` nor `changes`.
 
-use std::fs::File;
-use std::io;
 use std::ops::Bound;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Database, Guard, KeyspaceCreateOptions};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::history::ClusterSettings;
@@ -21,7 +17,7 @@ use quorumkv_server::open_files::file_limit;
 use quorumkv_tables::Keyspace;
 
 use super::foreign_files::HiddenFiles;
-use super::journal;
+use super::{journal, value_files};
 use crate::error::OpenStateError;
 use crate::format::{self, CHANGES, ChangeId, DATA, META, Malformed, PAST};
 use crate::max_open_tables;
@@ -31,8 +27,6 @@ use crate::snapshot::StoredRow;
 const NAMES: [&str; 6] = ["data", "meta", "past", "changes", "attached", "places"];
 
 const APPLIED: &[u8] = b"a";
-const IN_VALUE_FILE: u8 = 0x80;
-const POINTER_LENGTH: usize = 28;
 
 /// Each block is read once.
 const CACHE_BYTES: u64 = 4 << 20;
@@ -104,37 +98,10 @@ impl Source {
         if changed.is_some_and(|version| settings.history.is_none() || version < settings.compacted) {
             return Ok(None);
         }
-        let has_pointer =
-            matches!(keyspace, DATA | PAST) && value.first().is_some_and(|flags| flags & IN_VALUE_FILE != 0);
-        let value = if has_pointer { self.resolve(&value)? } else { Bytes::from_owner(value) };
+        let has_pointer = matches!(keyspace, DATA | PAST) && value_files::has_pointer(&value);
+        let value =
+            if has_pointer { value_files::resolve(&self.path, &value)? } else { Bytes::from_owner(value) };
         Ok(Some(StoredRow::decode(keyspace, Bytes::from_owner(key), value, self.applied)?))
-    }
-
-    /// Replaces the pointer at the end of a record with its value.
-    fn resolve(&self, record: &[u8]) -> Result<Bytes, OpenStateError> {
-        let parts = record.split_last_chunk::<POINTER_LENGTH>();
-        let Some(([flags, header @ ..], pointer)) = parts else { return Err(Malformed("a pointer").into()) };
-        let mut pointer = &pointer[..];
-        let (path, offset) =
-            (self.path.join("values").join(pointer.get_u64().to_string()), pointer.get_u64());
-        let (length, value_length, checksum) = (pointer.get_u32(), pointer.get_u32(), pointer.get_u32());
-        let damaged = |problem| OpenStateError::Damaged { path: path.clone(), problem };
-        let mut value = vec![0; length as usize];
-        File::open(&path).and_then(|file| file.read_exact_at(&mut value, offset)).map_err(
-            |error| match error.kind() {
-                io::ErrorKind::NotFound => damaged("it is missing"),
-                io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
-                _ => fjall::Error::Io(error).into(),
-            },
-        )?;
-        if crc32c::crc32c(&value) != checksum {
-            return Err(damaged("a value does not match its checksum"));
-        }
-        if length != value_length {
-            value = lz4_flex::block::decompress(&value, value_length as usize)
-                .map_err(|_| damaged("a value is malformed"))?;
-        }
-        Ok([&[flags & !IN_VALUE_FILE], header, &value].concat().into())
     }
 
     fn keyspace(&self, name: &str) -> fjall::Result<Option<fjall::Keyspace>> {

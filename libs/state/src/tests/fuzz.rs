@@ -272,3 +272,29 @@ fn fjall_journal() {
         assert!(end >= same, "{end} bytes were kept of {same} that are whole");
     });
 }
+
+/// A pointer of an earlier format, and then the file that it points into. A value has the length in its pointer.
+#[test]
+fn value_pointer() {
+    let sample = |stored: &[u8], value_length: u32| {
+        let length = u32::try_from(stored.len()).expect("it is short");
+        let place = [1_u64, 0].map(u64::to_be_bytes).concat();
+        [&place[..], &length.to_be_bytes(), &value_length.to_be_bytes(), stored].concat()
+    };
+    let database = tempfile::tempdir().expect("a directory");
+    let path = database.path().join("values/1");
+    std::fs::create_dir(database.path().join("values")).expect("it is made");
+    let samples = vec![sample(b"value", 5), sample(&lz4_flex::block::compress(&[7; 300]), 300)];
+    fuzz!(samples, |case: &mut Case| {
+        let Some((pointer, file)) = case.bytes.split_first_chunk::<24>() else { return };
+        std::fs::write(&path, file).expect("it is written");
+        let record = [&[0x81, 9], &pointer[..], &crc32c::crc32c(file).to_be_bytes()].concat();
+        let (resolved, taken) = peak_of(|| crate::legacy::value_files::resolve(database.path(), &record));
+        assert!(taken <= 512 * file.len() + (4 << 10), "{} bytes took {taken}", file.len());
+        let value_length = u32::from_be_bytes(*pointer.last_chunk().expect("four bytes"));
+        match resolved {
+            Ok(record) => assert_eq!((&record[..2], record.len() - 2), (&[1, 9][..], value_length as usize)),
+            Err(error) => assert!(matches!(error, crate::OpenStateError::Damaged { .. }), "{error}"),
+        }
+    });
+}
