@@ -23,7 +23,7 @@ use crate::wire::batch::single;
 use crate::wire::batch::{Batch, HEADER_BYTES, with_base_offset, with_records};
 use crate::wire::codec::Uuid;
 use crate::wire::login::parse_plain;
-use crate::wire::{Key, Request};
+use crate::wire::{Header, Key, Request, Response};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -43,6 +43,25 @@ fn request() {
         let Ok((header, Some(request))) = decoded else { return };
         let again = Bytes::from(request.encode(header.version, header.correlation, "").concat());
         assert_eq!(Request::decode(again.slice(4..)).map(|(_, again)| again), Ok(Some(request)));
+    });
+}
+
+/// The same for the response of another broker. The first two bytes choose the kind of the request, and its version.
+#[test]
+fn response() {
+    fuzz!(responses(), |case: &mut Case| {
+        let [kind, version, frame @ ..] = &case.bytes[..] else { return };
+        let (Some(&key), version) = (Key::ALL.get(usize::from(*kind)), i16::from(*version)) else { return };
+        if !key.versions().contains(&version) {
+            return;
+        }
+        let frame = Bytes::copy_from_slice(frame);
+        let (decoded, taken) = peak_of(|| Response::decode(frame, key, version));
+        assert!(taken <= 18 * case.bytes.len() + (65 << 10), "{} bytes took {taken}", case.bytes.len());
+        let Ok((correlation, response)) = decoded else { return };
+        let again =
+            Bytes::from(response.encode(&Header { key, version, correlation, client: None }).concat());
+        assert_eq!(Response::decode(again.slice(4..), key, version), Ok((correlation, response)));
     });
 }
 
@@ -227,6 +246,21 @@ fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) -> Ve
     let bytes = postcard::to_allocvec(value).expect("it is encoded");
     assert_eq!(&frame::decode::<T>(&bytes).expect("it is decoded"), value);
     bytes
+}
+
+/// Like [`requests`], each after its kind and version.
+fn responses() -> Vec<Vec<u8>> {
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut samples = Vec::new();
+    for (kind, &key) in (0..).zip(Key::ALL) {
+        for version in [*key.versions().start(), *key.versions().end()] {
+            let header = Header { key, version, correlation: 7, client: None };
+            let choice = [kind, u8::try_from(version).expect("a low version")];
+            let some = (0..4).map(|_| key.random(&mut rng, version).1.encode(&header).concat());
+            samples.extend(some.min_by_key(Vec::len).map(|frame| [&choice, &frame[4..]].concat()));
+        }
+    }
+    samples
 }
 
 /// The shortest of some random requests, for the oldest and the newest version of each kind.

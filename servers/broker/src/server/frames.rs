@@ -102,6 +102,9 @@ pub(super) async fn write(
 }
 
 #[cfg(test)]
+mod fuzz;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
