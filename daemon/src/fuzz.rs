@@ -37,10 +37,10 @@ fn membership() {
 }
 
 /// An accepted value is written in one form, which means the same.
-fn check<T: FromStr + Display + PartialEq + Debug>(bytes: &[u8]) {
+fn check<T: FromStr + Display + PartialEq + Debug>(bytes: &[u8], memory_per_byte: usize) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (parsed, taken) = peak_of(|| text.parse::<T>());
-    assert!(taken <= 32 * text.len() + (4 << 10), "{} bytes took {taken}", text.len());
+    assert!(taken <= memory_per_byte * text.len() + (4 << 10), "{} bytes took {taken}", text.len());
     if let Ok(parsed) = parsed {
         let written = parsed.to_string();
         assert_eq!(written.parse().ok().as_ref(), Some(&parsed), "{text:?} is written as {written:?}");
@@ -50,7 +50,7 @@ fn check<T: FromStr + Display + PartialEq + Debug>(bytes: &[u8]) {
 #[test]
 fn address() {
     let samples = texts(&["zk:2181", "127.0.0.1:2182", "[::1]:1", "[1:2:3:4:5:6:7:8]:65535", "A-b_c.d:80"]);
-    fuzz!(samples, |case: &mut Case| check::<HostPort>(&case.bytes));
+    fuzz!(samples, |case: &mut Case| check::<HostPort>(&case.bytes, 32));
 }
 
 #[test]
@@ -62,7 +62,8 @@ fn connect_string() {
         "zk:1/grün/\u{e000}",
         "[0:0::1]:99/.hidden/..",
     ]);
-    fuzz!(samples, |case: &mut Case| check::<ConnectString>(&case.bytes));
+    // A host of one letter takes two bytes of text, and 96 while the list of hosts doubles.
+    fuzz!(samples, |case: &mut Case| check::<ConnectString>(&case.bytes, 64));
 }
 
 #[test]

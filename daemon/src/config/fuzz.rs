@@ -40,7 +40,8 @@ fn settings_file() {
     fuzz!(texts(&[ALL, small, memory]), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (flags, taken) = peak_of(|| settings::from_text::<Flags>(Path::new("kvd.toml"), text));
-        assert!(taken <= 256 * text.len() + (64 << 10), "{} bytes took {taken}", text.len());
+        // Two bytes of a dotted key make a table of over 1 KiB.
+        assert!(taken <= 768 * text.len() + (64 << 10), "{} bytes took {taken}", text.len());
         let Ok(flags) = flags else { return };
         let Ok(config) = Config::from_flags(flags.clone()) else { return };
         for time in [config.heartbeat, config.failover_timeout, config.read_timeout, config.session_timeout] {

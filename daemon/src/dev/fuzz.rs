@@ -13,7 +13,8 @@ fn shape_file() {
     fuzz!(samples, |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (parsed, taken) = peak_of(|| parse(text));
-        assert!(taken <= 16 * text.len() + (16 << 10), "{} bytes took {taken}", text.len());
+        // An error quotes a control character as six bytes, and is copied.
+        assert!(taken <= 32 * text.len() + (16 << 10), "{} bytes took {taken}", text.len());
         let Ok((shape, id)) = parsed else { return };
         let written =
             format!(r#"{{"format":1,"id":"{id}","nodes":{},"base_port":{}}}"#, shape.nodes, shape.base_port);

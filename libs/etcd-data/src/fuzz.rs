@@ -4,6 +4,7 @@ use prost::Message;
 use quorumkv_etcd::messages::Json;
 use quorumkv_fuzzing::{Case, fuzz};
 
+use crate::bolt::fnv1a;
 use crate::cluster::Cluster;
 use crate::raft::{
     AuthChange, Caller, Checkpoint, Checkpoints, Entry, HardState, Identity, InternalRequest, Record,
@@ -120,6 +121,13 @@ fn database() {
         let mut file = sample.clone();
         for &[high, low, byte] in case.bytes.as_chunks().0 {
             file[places[usize::from(u16::from_be_bytes([high, low])) % places.len()]] = byte;
+        }
+        if case.flavour.is_multiple_of(2) {
+            // Only the first two pages have a checksum, which would keep the layout from ever changing.
+            for meta in [16, 4096 + 16] {
+                let checksum = fnv1a(&file[meta..meta + 56]);
+                file[meta + 56..meta + 64].copy_from_slice(&checksum.to_le_bytes());
+            }
         }
         if let Some((_, history)) = accepted(decode(&file)) {
             assert_eq!(decode(&encode(&Metadata::default(), &history).0).unwrap().1, history);

@@ -14,7 +14,7 @@ use crate::stream::Stream;
 const MAX_MESSAGE_BYTES: usize = 4_096;
 
 /// Bounds the work that a server can demand of a client, at about a second.
-const MAX_ITERATIONS: u32 = 2_000_000;
+pub(super) const MAX_ITERATIONS: u32 = 2_000_000;
 
 /// Why a SCRAM login has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

@@ -3,6 +3,7 @@
 
 use quorumkv_fuzzing::{Case, fuzz, texts};
 
+use super::exchange::MAX_ITERATIONS;
 use super::{Bcrypt, Binding, Client, ClientFirst, Hash, Server, Verifier};
 use crate::Secret;
 
@@ -36,6 +37,12 @@ fn server_messages() {
     let secret = Secret::new("pencil");
     fuzz!(texts(&[&format!("r=abcdef,s=c2FsdA==,i=2\nv={}=", "A".repeat(43))]), |case: &mut Case| {
         let [challenge, last] = messages(case);
+        // A permitted count of iterations can take seconds, in which no new branch is reached.
+        let text = String::from_utf8_lossy(challenge);
+        let mut counts = text.split(',').filter_map(|attribute| attribute.strip_prefix("i=")?.parse().ok());
+        if counts.any(|count| (100..=MAX_ITERATIONS).contains(&count)) {
+            return;
+        }
         let (client, _) = Client::begin_with_nonce(Hash::Sha256, "user", &secret, None, "abc".to_owned());
         if let Ok((proof, _)) = client.respond(challenge) {
             assert!(challenge.starts_with(b"r=abc") && proof.check(last).is_err());

@@ -34,7 +34,8 @@ fn settings_file() {
     fuzz!(texts(&[ALL, tls, odd]), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (flags, taken) = peak_of(|| settings::from_text::<Flags>(Path::new("keeperd.toml"), text));
-        assert!(taken <= 256 * text.len() + (64 << 10), "{} bytes allocated {taken}", text.len());
+        // Two bytes of a dotted key make a table of over 1 KiB.
+        assert!(taken <= 768 * text.len() + (64 << 10), "{} bytes allocated {taken}", text.len());
         if let Ok(flags) = flags {
             check(flags);
         }
