@@ -1,12 +1,13 @@
 //! Stores the progress of an import or a restore on disk.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::{LockedFile, sync_parent};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::{Code, Failure};
-use crate::files::{LockedFile, follow_links, is_descriptor, with_suffix};
+use crate::files::{follow_links, is_descriptor, with_suffix};
 use crate::output::to_json;
 use crate::warnings::warn;
 
@@ -51,6 +52,9 @@ impl Checkpoint {
         }
         match LockedFile::open(&path) {
             Ok(held) => (checkpoint.held, checkpoint.is_writable) = (Some(held), true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                checkpoint.give_up("open", &path, &io::Error::other("another kvctl is using it"))?;
+            }
             Err(error) => checkpoint.give_up("open", &path, &error)?,
         }
         Ok(checkpoint)
@@ -95,9 +99,13 @@ impl Checkpoint {
             return Ok(());
         }
         let path = self.path();
-        match replace(&path, to_json(mark).as_bytes()) {
+        match LockedFile::replace(&path, to_json(mark).as_bytes()) {
             Ok(held) => self.held = Some(held),
-            Err(error) => self.give_up("write", &path, &error)?,
+            Err(error) => {
+                // After a failed sync of the directory, the new file has the name, and is the one to remove.
+                self.held = LockedFile::open(&path).ok().or_else(|| self.held.take());
+                self.give_up("write", &path, &error)?;
+            }
         }
         Ok(())
     }
@@ -105,7 +113,8 @@ impl Checkpoint {
     /// Removes the mark once everything is written. A leftover mark would make a later run skip lines.
     pub(crate) fn remove(&mut self) -> Result<(), Failure> {
         let Some(held) = self.held.take() else { return Ok(()) };
-        let removed = held.remove().or_else(|_| held.file().set_len(0));
+        let empty = |_| held.file().set_len(0).and_then(|()| held.file().sync_all());
+        let removed = held.remove().and_then(|()| sync_parent(held.path())).or_else(empty);
         removed.or_else(|error| self.give_up("remove", held.path(), &error))
     }
 
@@ -140,18 +149,6 @@ impl Drop for Checkpoint {
 fn failed(doing: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::io(&format!("{doing} the checkpoint {}", path.display()), error)
         .advise("--checkpoint FILE puts it elsewhere")
-}
-
-/// Replaces a file durably. The new file is locked before it gets the name, so the name is never unlocked.
-fn replace(path: &Path, content: &[u8]) -> io::Result<LockedFile> {
-    let mut fresh = LockedFile::create(&with_suffix(path, ".new"))?;
-    let written = fresh.file().write_all(content);
-    if let Err(error) = written.and_then(|()| fresh.commit(path)) {
-        // If removal fails, the next save replaces the file.
-        let _ = fresh.remove();
-        return Err(error);
-    }
-    Ok(fresh)
 }
 
 #[cfg(test)]

@@ -1,33 +1,22 @@
 //! The files and pipes that kvctl reads and writes.
 
-mod locked;
 mod replay;
 mod source;
 mod target;
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-pub(crate) use locked::LockedFile;
+use quorumkv_files::PRIVATE_MODE;
 pub(crate) use replay::Recorder;
 pub(crate) use source::{Input, Source};
 pub(crate) use target::{ExistingPartial, Target};
 
-/// The mode of every file that kvctl creates. These files hold keys and values, so only their owner has access.
-const PRIVATE_MODE: u32 = 0o600;
-
 /// The maximum length of a chain of symbolic links, as in Linux.
 const MAX_LINKS: usize = 40;
-
-/// Options for writing a file, which is private if they create it.
-pub(crate) fn private() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).mode(PRIVATE_MODE);
-    options
-}
 
 /// Makes stdout private if it is a regular file, before a secret is written to it. A shell creates such a file
 /// readable by all.
@@ -47,6 +36,11 @@ fn make_private(file: &File) {
 /// Syncs a regular file, which reveals errors that its file system has deferred. A pipe has nothing to sync.
 pub(crate) fn sync(file: &File) -> io::Result<()> {
     if file.metadata()?.is_file() { file.sync_all() } else { Ok(()) }
+}
+
+/// The same for stdout.
+pub(crate) fn sync_stdout() -> io::Result<()> {
+    sync(&io::stdout().as_fd().try_clone_to_owned()?.into())
 }
 
 /// Appends a suffix to the whole name of a file.
@@ -90,8 +84,4 @@ fn restrict(file: &File, allowed: u32) -> io::Result<()> {
         Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => Ok(()),
         changed => changed,
     }
-}
-
-fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
-    (one.dev(), one.ino()) == (other.dev(), other.ino())
 }

@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 
+use quorumkv_files::private;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Source, private};
+use super::Source;
 
 /// The size of a block. The hashes of a terabyte take 16 MiB.
 const BLOCK_BYTES: u64 = 1 << 20;

@@ -9,13 +9,11 @@ use std::time::{Duration, Instant};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use quorumkv_files::{LockedFile, PRIVATE_MODE, is_same_file};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use super::{
-    LockedFile, PRIVATE_MODE, follow_links, is_descriptor, is_same_file, make_private, restrict, sync,
-    with_suffix,
-};
+use super::{follow_links, is_descriptor, make_private, restrict, sync, with_suffix};
 use crate::exit::{Code, Failure};
 use crate::warnings::warn;
 

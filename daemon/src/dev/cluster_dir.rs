@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::create_directory;
 use quorumkv_server::data_dir::{Listing, write_atomic};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -348,7 +349,7 @@ fn is_locked(directory: &Path, name: &str) -> bool {
 
 /// The absolute path of the directory, so that printed commands work anywhere.
 fn absolute(path: &Path) -> Result<PathBuf, DevError> {
-    fs::create_dir_all(path).map_err(io("create", path))?;
+    create_directory(path).map_err(io("create", path))?;
     path.canonicalize().map_err(io("open", path))
 }
 

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::{create_directory, sync_parent};
 use rustix::fs::Mode;
 use rustix::process::umask;
 use thiserror::Error;
@@ -125,7 +126,7 @@ impl LockedDir {
                 None => Ok(None),
             }
         };
-        fs::create_dir_all(path).map_err(io_error("create", path))?;
+        create_directory(path).map_err(io_error("create", path))?;
         // The directory of another program must not get a lock file.
         inspect()?;
         let lock_path = path.join(LOCK);
@@ -238,7 +239,9 @@ pub fn move_others(from: &Path, to: &Path, is_own: impl Fn(&str) -> bool) -> io:
         while target.symlink_metadata().is_ok() {
             target.as_mut_os_string().push("~");
         }
-        let moved = fs::create_dir_all(to).and_then(|()| fs::rename(&source, &target));
+        let moved = create_directory(to)
+            .and_then(|()| fs::rename(&source, &target))
+            .and_then(|()| sync_parent(&target));
         moved.map_err(|error| {
             let (source, to) = (source.display(), to.display());
             io::Error::new(error.kind(), format!("cannot move the foreign entry {source} to {to}: {error}"))

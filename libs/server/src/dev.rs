@@ -4,10 +4,11 @@ mod parent_watch;
 mod process;
 mod restarts;
 
+use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
+use quorumkv_files::create_directory;
 use tempfile::TempDir;
 
 pub(crate) use self::parent_watch::stop_with_stdin;
@@ -30,7 +31,7 @@ impl Workspace {
     /// The system's error.
     pub fn create(program: &str, data_dir: Option<&Path>) -> io::Result<Self> {
         match data_dir {
-            Some(path) => fs::create_dir_all(path).map(|()| Self::Persistent(path.to_owned())),
+            Some(path) => create_directory(path).map(|()| Self::Persistent(path.to_owned())),
             None => TempDir::with_prefix(format!("{program}-dev-")).map(Self::Temporary),
         }
     }

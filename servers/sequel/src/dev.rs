@@ -1,12 +1,12 @@
 //! `sequeld dev`: a keeper and some servers with SQLite, in this process.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
 use futures::future::select_all;
+use quorumkv_files::create_directory;
 use quorumkv_keeper::server as keeper;
 use quorumkv_secure::certs::{LocalFolders, ensure_local};
 use quorumkv_secure::{Security, Settings};
@@ -100,7 +100,7 @@ impl Dev {
         let mut servers = Vec::new();
         for number in 1..=self.servers {
             let folder = home.join(format!("server{number}"));
-            fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
+            create_directory(&folder).map_err(io(format!("create {}", folder.display())))?;
             let port =
                 free_port(self.port.saturating_add(u16::from(number) - 1)).map_err(io("find a free port"))?;
             let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, port));

@@ -152,7 +152,8 @@ fn print_secret(name: &str, secret: &Secret, changed: &Changed, output: &mut Out
         Format::Json => changed.show("", json!({ "user": name, "secret": secret.expose() }), output),
         Format::Table | Format::Raw => output.line(secret.expose()),
     };
-    printed.and_then(|()| output.flush()).map_err(|_| {
+    let saved = printed.and_then(|()| output.flush()).is_ok() && files::sync_stdout().is_ok();
+    saved.then_some(()).ok_or_else(|| {
         Failure::new(Code::Other, format!("{name} has a new secret, but it could not be written to stdout"))
             .advise(format!("`kvctl user passwd {name}` generates another"))
     })

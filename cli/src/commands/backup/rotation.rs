@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorumkv_files::create_directory;
 use quorumkv_records::backup::Header;
 
 use super::check::header_of;
@@ -28,7 +29,7 @@ impl Rotation {
     /// Creates and locks the directory, and deletes what killed runs have left in it.
     pub(super) fn open(directory: PathBuf, keep: NonZeroUsize) -> Result<Self, Failure> {
         let failed = |error| Failure::io(&format!("use the directory {}", directory.display()), &error);
-        fs::create_dir_all(&directory).map_err(failed)?;
+        create_directory(&directory).map_err(failed)?;
         let lock = fs::File::create(directory.join(".lock")).map_err(failed)?;
         lock.try_lock()
             .map_err(|error| match error {

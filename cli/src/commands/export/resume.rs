@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
+use quorumkv_files::{LockedFile, sync_parent};
 use quorumkv_records::lines::Lines;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::exit::{Code, Failure};
-use crate::files::{LockedFile, Target, with_suffix};
+use crate::files::{Target, with_suffix};
 use crate::output::to_json;
 use crate::warnings::warn;
 
@@ -44,8 +45,12 @@ impl Origin {
 
     pub(super) fn save(&self, partial: &Path) -> Result<(), Failure> {
         let path = Self::path(partial);
-        let saved =
-            LockedFile::create(&path).and_then(|held| held.file().write_all(to_json(self).as_bytes()));
+        // Durable before any record is, because a partial file without an origin is accepted.
+        let saved = LockedFile::create(&path).and_then(|held| {
+            held.file().write_all(to_json(self).as_bytes())?;
+            held.file().sync_all()?;
+            sync_parent(&path)
+        });
         saved.map_err(|error| {
             Self::remove(partial);
             Failure::io(&format!("write {}", path.display()), &error)

@@ -147,7 +147,8 @@ fn is_locked(path: &Path) -> bool {
 /// Takes the lock for pausing and killing nodes.
 fn hold(path: &Path) -> Result<File, Failure> {
     let io = |error: &io::Error| Failure::io(&format!("lock {}", path.display()), error);
-    let file = crate::files::private().create(true).truncate(false).open(path).map_err(|error| io(&error))?;
+    let file =
+        quorumkv_files::private().create(true).truncate(false).open(path).map_err(|error| io(&error))?;
     let until = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {

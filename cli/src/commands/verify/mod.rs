@@ -374,7 +374,7 @@ fn checked(operations: &[Operation], local: bool) -> Result<(Checked, Option<Sta
 fn check_writable(path: &Path) -> Result<(), Failure> {
     // A dangling link must not be removed.
     let is_new = path.symlink_metadata().is_err();
-    files::private()
+    quorumkv_files::private()
         .append(true)
         .create(true)
         .open(path)
@@ -387,7 +387,7 @@ fn check_writable(path: &Path) -> Result<(), Failure> {
 
 /// Opens a file without changing its content until there is something to write.
 fn open(path: &Path) -> Result<File, Failure> {
-    let file = files::private().create(true).truncate(false).open(path);
+    let file = quorumkv_files::private().create(true).truncate(false).open(path);
     file.map_err(|error| Failure::io(&format!("write {}", path.display()), &error))
 }
 
@@ -398,7 +398,7 @@ fn write_history(file: &File, operations: &[Operation]) -> io::Result<()> {
 }
 
 fn write_page(path: &Path, page: &str) -> io::Result<()> {
-    let file = files::private().create(true).truncate(false).open(path)?;
+    let file = quorumkv_files::private().create(true).truncate(false).open(path)?;
     overwrite(&file, |writer| writer.write_all(page.as_bytes()))
 }
 

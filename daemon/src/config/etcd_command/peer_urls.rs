@@ -5,6 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use quorumkv_etcd_data::{Directory, Paths};
+use quorumkv_files::create_directory;
 use quorumkv_server::data_dir::write_atomic;
 
 /// Has one URL a line. The address is needed before the log is open, so it cannot come from there.
@@ -16,7 +17,7 @@ pub(crate) fn record(dir: &Path, urls: &[String]) -> io::Result<()> {
     if fs::read_to_string(&path).is_ok_and(|recorded| recorded == text) {
         return Ok(());
     }
-    fs::create_dir_all(dir.join("member"))?;
+    create_directory(&dir.join("member"))?;
     write_atomic(&path, text.as_bytes())
 }
 

@@ -14,11 +14,12 @@ mod authority;
 #[cfg(test)]
 mod tests;
 
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::{LockedFile, create_private_directory, private, sync_parent};
 use rcgen::KeyPair;
 use thiserror::Error;
 use tokio_rustls::rustls::pki_types::UnixTime;
@@ -98,7 +99,7 @@ pub fn init(dir: impl AsRef<Path>, hosts: &[String]) -> Result<Vec<PathBuf>, Cer
         users: Authority::generate("users")?,
         zookeeper_secret: format!("{}\n", Secret::generate().expose()),
     };
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed(dir))?;
+    create_private_directory(dir).map_err(failed(dir))?;
     issuer.save()?;
     let nodes = hosts.iter().map(|names| issuer.add_node(names));
     nodes.chain(std::iter::once_with(|| issuer.add_user(ADMIN))).collect()
@@ -135,10 +136,8 @@ pub fn renew(dir: impl AsRef<Path>) -> Result<Vec<PathBuf>, CertsError> {
     folders.sort();
     let certificates = folders.iter().map(|folder| issuer.reissue(folder)).collect::<Result<Vec<_>, _>>()?;
     for (folder, certificate) in folders.iter().zip(certificates) {
-        let (temporary, path) = (folder.join("cert.pem.new"), folder.join(CERT_FILE));
-        let _ = fs::remove_file(&temporary);
-        write_new(&temporary, &certificate)?;
-        fs::rename(temporary, &path).map_err(failed(&path))?;
+        let path = folder.join(CERT_FILE);
+        LockedFile::replace(&path, certificate.as_bytes()).map_err(failed(&path))?;
     }
     Ok(folders)
 }
@@ -170,7 +169,7 @@ pub fn ensure_self_signed(cert: &Path, key: &Path, hosts: &[String], years: u16)
     for (path, content) in [(key, pair.serialize_pem()), (cert, authority::self_signed(hosts, years, &pair)?)]
     {
         if let Some(folder) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed(folder))?;
+            create_private_directory(folder).map_err(failed(folder))?;
         }
         // If the file stays, the write reports that.
         let _ = fs::remove_file(path);
@@ -236,6 +235,7 @@ impl Issuer {
     fn write_folder(&self, name: &str, files: &[(&str, &str)]) -> Result<PathBuf, CertsError> {
         let folder = self.dir.join(name);
         DirBuilder::new().mode(0o700).create(&folder).map_err(failed(&folder))?;
+        sync_parent(&folder).map_err(failed(&folder))?;
         for (name, content) in files.iter().chain(&[(CA_FILE, &*self.nodes.certificate)]) {
             write_new(&folder.join(name), content)?;
         }
@@ -259,9 +259,9 @@ fn host_names(list: &str) -> Result<Vec<String>, CertsError> {
 }
 
 fn write_new(path: &Path, content: &str) -> Result<(), CertsError> {
-    let mut file =
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed(path))?;
-    file.write_all(content.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))
+    let mut file = private().create_new(true).open(path).map_err(failed(path))?;
+    let written = file.write_all(content.as_bytes()).and_then(|()| file.sync_all());
+    written.and_then(|()| sync_parent(path)).map_err(failed(path))
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> CertsError {

@@ -1,10 +1,9 @@
 //! The files of `brokerd dev --secure`: certificates, the administrator's password, and settings for clients.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use quorumkv_files::LockedFile;
 use quorumkv_secure::{ClientTls, Secret, certs};
 
 use crate::server::client::Connector;
@@ -76,5 +75,5 @@ impl Credentials {
 }
 
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+    LockedFile::replace(path, text.as_bytes()).map(drop)
 }

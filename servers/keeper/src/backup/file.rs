@@ -6,6 +6,7 @@ use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use crc32c::Crc32cWriter;
+use quorumkv_files::sync_parent;
 use thiserror::Error;
 
 use crate::core::tree::{DecodeError, Tree};
@@ -68,7 +69,7 @@ impl Writer {
         File::open(&self.temporary)?.sync_all()?;
         let tree = read(&self.temporary)?;
         fs::rename(&self.temporary, &self.path)?;
-        File::open(self.path.with_file_name("."))?.sync_all()?;
+        sync_parent(&self.path)?;
         Ok(tree)
     }
 }

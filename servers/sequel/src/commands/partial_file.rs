@@ -1,9 +1,9 @@
 //! A SQLite database that is being downloaded. It gets its final name only once it is complete.
 
-use std::fs::{self, TryLockError};
-use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::LockedFile;
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
@@ -12,8 +12,9 @@ use super::{CommandError, io};
 /// `NAME.partial`, which this process has locked.
 #[derive(Debug)]
 pub(super) struct PartialFile {
-    file: File,
-    path: PathBuf,
+    locked: LockedFile,
+    /// The same file.
+    writer: File,
     target: PathBuf,
 }
 
@@ -22,42 +23,38 @@ impl PartialFile {
     pub(super) fn create(target: &Path) -> Result<Self, CommandError> {
         let path = target.with_added_extension("partial");
         let failed = || io(format!("create {}", path.display()));
-        let file =
-            fs::File::options().write(true).create(true).truncate(false).open(&path).map_err(failed())?;
-        file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
+        let locked = LockedFile::create(&path).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => {
                 CommandError::Other(format!("another `sequeld copy` is writing {}", path.display()))
             }
-            TryLockError::Error(error) => failed()(error),
+            _ => failed()(error),
         })?;
-        // The previous holder of the lock may have renamed this very file.
-        expect_absent(target)?;
-        file.set_len(0).map_err(failed())?;
-        Ok(Self { file: File::from_std(file), path, target: target.to_owned() })
+        let writer = File::from_std(locked.file().try_clone().map_err(failed())?);
+        let partial = Self { locked, writer, target: target.to_owned() };
+        // Another copy may have finished since the command began.
+        partial.expect_no_target()?;
+        Ok(partial)
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
-        self.file.write_all(bytes).await.map_err(io(format!("write {}", self.path.display())))
+        self.writer.write_all(bytes).await.map_err(io(format!("write {}", self.locked.path().display())))
     }
 
     /// Gives it its final name durably, unless a server has created a database there meanwhile.
     pub(super) async fn install(mut self) -> Result<(), CommandError> {
-        let failed = || io(format!("write {}", self.path.display()));
-        self.file.flush().await.map_err(failed())?;
-        self.file.sync_all().await.map_err(failed())?;
-        if let Err(error) = expect_absent(&self.target) {
-            // Otherwise the next copy replaces it.
-            let _ = fs::remove_file(&self.path);
-            return Err(error);
-        }
-        fs::rename(&self.path, &self.target)
-            .map_err(io(format!("rename the copy to {}", self.target.display())))?;
-        let directory = self.target.with_file_name(".");
-        match fs::File::open(directory).and_then(|directory| directory.sync_all()) {
-            // SQLite also works in a directory that cannot be read or synced.
-            Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
-            synced => synced.map_err(io(format!("sync the directory of {}", self.target.display()))),
-        }
+        let failed = || io(format!("write {}", self.locked.path().display()));
+        self.writer.flush().await.map_err(failed())?;
+        // The sync can take long, so it comes before the check.
+        self.writer.sync_all().await.map_err(failed())?;
+        self.expect_no_target()?;
+        self.locked.commit(&self.target).map_err(io(format!("install the copy as {}", self.target.display())))
+    }
+
+    fn expect_no_target(&self) -> Result<(), CommandError> {
+        expect_absent(&self.target).inspect_err(|_| {
+            // If removal fails, the next copy replaces the file.
+            let _ = self.locked.remove();
+        })
     }
 }
 
@@ -71,6 +68,8 @@ pub(super) fn expect_absent(path: &Path) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 mod bench_compare;
 mod console;
 mod disks;
+mod durability;
 mod import_real_data;
 mod slow_disk;
 mod zookeeper_route_lost;

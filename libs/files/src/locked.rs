@@ -1,20 +1,21 @@
 //! A file that one process at a time may write, rename or remove.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 
-use super::{is_same_file, private};
+use crate::directory::sync_parent;
+use crate::file::{is_same_file, private};
 
 /// The maximum number of attempts to open a file that its holder keeps replacing.
 const MAX_ATTEMPTS: usize = 10;
 
-/// A regular file with an exclusive lock, which is released on drop or exit.
+/// A private, regular file with an exclusive lock, which is released on drop or exit.
 #[derive(Debug)]
-pub(crate) struct LockedFile {
+pub struct LockedFile {
     file: File,
     path: PathBuf,
 }
@@ -24,8 +25,8 @@ impl LockedFile {
     ///
     /// # Errors
     /// [`ErrorKind::WouldBlock`] if another process holds the file.
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        // kvctl derives these names itself, so a link or a pipe in their place is not the user's choice.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        // Programs derive these names themselves, so a link or a pipe in their place is not the user's choice.
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
         for _ in 0..MAX_ATTEMPTS {
             let file = private().read(true).create(true).truncate(false).custom_flags(flags).open(path)?;
@@ -44,7 +45,7 @@ impl LockedFile {
     ///
     /// # Errors
     /// [`ErrorKind::WouldBlock`] if another process holds the file.
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+    pub fn create(path: &Path) -> io::Result<Self> {
         for _ in 0..MAX_ATTEMPTS {
             match private().read(true).create_new(true).open(path) {
                 Ok(file) => {
@@ -60,39 +61,53 @@ impl LockedFile {
         Err(in_use())
     }
 
-    pub(crate) const fn file(&self) -> &File {
+    /// Replaces a file durably, through `NAME.new`. The new file is locked before it gets the name, so the name
+    /// is never unlocked.
+    ///
+    /// # Errors
+    /// [`ErrorKind::WouldBlock`] if another process is replacing the file.
+    pub fn replace(path: &Path, content: &[u8]) -> io::Result<Self> {
+        let mut new = Self::create(&path.with_added_extension("new"))?;
+        let replaced = new.file.write_all(content).and_then(|()| new.commit(path));
+        // After the rename, it is the only copy.
+        if replaced.is_err() && new.path != path {
+            // If removal fails, the next call replaces the file.
+            let _ = new.remove();
+        }
+        replaced.map(|()| new)
+    }
+
+    /// The open file.
+    #[must_use]
+    pub const fn file(&self) -> &File {
         &self.file
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// Its present name.
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Syncs the file and renames it. A crash leaves either this file at `path`, or the previous one.
-    pub(crate) fn commit(&mut self, path: &Path) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// The system's error, or another process has taken the file's name.
+    pub fn commit(&mut self, path: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         if !self.is_in_place() {
             return Err(io::Error::other("another process has removed or replaced it"));
         }
         fs::rename(&self.path, path)?;
         path.clone_into(&mut self.path);
-        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        match File::open(directory.unwrap_or(Path::new("."))).and_then(|directory| directory.sync_all()) {
-            // A write-only directory cannot be opened, and some network file systems do not sync directories.
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported
-                ) =>
-            {
-                Ok(())
-            }
-            synced => synced,
-        }
+        sync_parent(path)
     }
 
     /// Removes the file, unless another one has taken its place.
-    pub(crate) fn remove(&self) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn remove(&self) -> io::Result<()> {
         if self.is_in_place() { fs::remove_file(&self.path) } else { Ok(()) }
     }
 
@@ -115,7 +130,7 @@ impl LockedFile {
 }
 
 fn in_use() -> io::Error {
-    io::Error::new(ErrorKind::WouldBlock, "another kvctl is using it")
+    io::Error::new(ErrorKind::WouldBlock, "another process is using it")
 }
 
 #[cfg(test)]
@@ -143,6 +158,28 @@ mod tests {
         held.commit(&renamed).unwrap_err();
         held.remove().unwrap();
         assert!(path.exists() && !renamed.exists());
+    }
+
+    #[test]
+    fn a_replacement_in_progress_is_not_disturbed_and_an_abandoned_one_is_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, new] = ["cert.pem", "cert.pem.new"].map(|name| folder.path().join(name));
+        let in_progress = LockedFile::create(&new).unwrap();
+        assert_eq!(LockedFile::replace(&path, b"second").unwrap_err().kind(), ErrorKind::WouldBlock);
+        assert!(in_progress.is_in_place() && !path.exists());
+        drop(in_progress);
+        LockedFile::replace(&path, b"third").unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "third");
+        assert!(!new.exists());
+    }
+
+    #[test]
+    fn a_failed_replacement_leaves_no_temporary_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("directory");
+        fs::create_dir(&path).unwrap();
+        LockedFile::replace(&path, b"content").unwrap_err();
+        assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     }
 
     #[test]
