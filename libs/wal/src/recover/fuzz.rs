@@ -216,7 +216,8 @@ fn torn_log() {
             let upto = (from / SECTOR + 1) * SECTOR;
             match script.byte() % 3 {
                 0 => {}
-                1 if garbage => bytes[from..upto].iter_mut().for_each(|byte| *byte = script.byte()),
+                // Only the seed is chosen: libFuzzer would otherwise forge a record, with its checksum.
+                1 if garbage => fastrand::Rng::with_seed(script.byte().into()).fill(&mut bytes[from..upto]),
                 _ => bytes[from..upto].copy_from_slice(&before[from..upto]),
             }
             from = upto;
