@@ -10,11 +10,13 @@ import subprocess
 import sys
 
 from fuzz_engine import run_target
+from fuzz_functions import reach_by_function
 from fuzz_targets import build, find_targets
 
 EXAMPLES = """examples:
   scripts/fuzz snapshot
   scripts/fuzz --seconds 20 --keep quorumkv-wal
+  scripts/fuzz --functions quorumkv-wal | grep decode
 """
 
 
@@ -23,6 +25,7 @@ def main() -> int:
     parser.add_argument("words", nargs="*", metavar="WORD", help="only the targets whose names contain one of these")
     parser.add_argument("--seconds", type=float, default=60, metavar="N", help="CPU time for each target (default: 60)")
     parser.add_argument("--keep", action="store_true", help="update the corpora and the record of their coverage")
+    parser.add_argument("--functions", action="store_true", help="only print the edges of each function that samples and corpora reach")
     parser.add_argument("--list", action="store_true", help="only print the names")
     arguments = parser.parse_intermixed_args()
     if not arguments.seconds > 0:
@@ -35,6 +38,9 @@ def main() -> int:
         print("\n".join(target.name for target in targets))
         return 0
     binaries, status = build(targets), 0
+    if arguments.functions:
+        print("\n".join(f"{reach.reached:5} of {reach.edges:<5} {name}" for name, reach in reach_by_function(binaries).items()))
+        return 0
     row = f"{{:{max(len(target.name) for target in targets)}}} {{:>11}} {{:>8}} {{:>8}} {{:>8}}"
     print(row.format("target", "executions", "samples", "corpus", "run"), flush=True)
     for target in targets:

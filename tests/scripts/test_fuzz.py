@@ -1,5 +1,6 @@
 """Tests of the search for fuzz targets, and of their corpora."""
 
+import subprocess
 import tempfile
 import tracemalloc
 import unittest
@@ -7,9 +8,16 @@ from pathlib import Path
 
 from fuzz_corpus import bitmaps, improved, read_corpus, read_coverage, write_corpus
 from fuzz_engine import COVERAGE, FINDING_NOTE
+from fuzz_functions import Reach, best_copies, count_edges, function_of_each_edge
 from fuzz_targets import HARNESS, find_targets, tests_in
 
 TARGET = "#[test]\nfn one() {\n    fuzz!(samples, check);\n}\n"
+# The table of edges, as the Rust compiler lays it out.
+PROGRAM = """
+int decode(int byte) { return byte + 1; }
+int main(void) { return 0; }
+__attribute__((section("__sancov_pcs"))) char *edges[] = {(char *)decode, 0, (char *)main, 0, (char *)decode + 4, 0};
+"""
 
 
 def edges(**inputs):
@@ -60,3 +68,15 @@ class Corpus(unittest.TestCase):
             file, corpus = Path(folder) / "corpus.txt", {b"\xff": "a # b", b"\0a": ""}
             write_corpus(file, corpus)
             self.assertEqual((file.read_text(), read_corpus(file)), ("0061\nff # a # b\n", corpus))
+
+
+class Functions(unittest.TestCase):
+    def test_each_edge_counts_for_the_function_that_contains_it(self):
+        with tempfile.TemporaryDirectory() as folder:
+            binary = Path(folder) / "program"
+            subprocess.run(["gcc", "-fPIE", "-pie", "-xc", "-", "-o", binary], input=PROGRAM, text=True, check=True)
+            self.assertEqual(count_edges(function_of_each_edge(binary), {2}), [("decode", Reach(1, 2)), ("main", Reach(0, 1))])
+
+    def test_the_best_copy_of_each_function_of_the_product_is_shown(self):
+        copies = [("kvd::decode", Reach(5, 9)), ("kvd::decode", Reach(0, 12)), ("kvd::fuzz::check", Reach(1, 1)), ("std::io::copy", Reach(1, 1))]
+        self.assertEqual(best_copies(copies), {"kvd::decode": Reach(5, 9)})
