@@ -32,12 +32,55 @@ log = "info"
 log-format = "json"
 "#;
 
+const PEERS: &str = r#"data-dir = "d"
+peers = ["a", "b:5001", "[::1]:5002"]
+cluster-size = 3
+pod-host = "kv-0.kv.default.svc"
+etcd-listen = 2379
+etcd-version = "3.5.13"
+max-request-bytes = 4096
+max-txn-ops = 16
+console-port = 8080
+console-hosts = ["kv.example.org", "b_c"]
+"#;
+
+const SECURE: &str = r#"data-dir = "d"
+host = "::1"
+admin-host = "localhost"
+secure = "s"
+etcd-listen = "https://[::1]:2379/"
+console-port = 0
+"#;
+
+const OWN_CERTIFICATES: &str = r#"data-dir = "d"
+tls = "allow"
+login = "allow"
+tls-cert = "c"
+tls-key = "k"
+tls-ca = "a"
+tls-client-ca = "b"
+tls-node-names = ["*.kv", "n"]
+users = "u"
+admins = "ann, bob"
+audit-log = "l"
+zookeeper-tls = "require"
+zookeeper-ca = "z"
+zookeeper-secret-file = "f"
+zookeeper-acl = "ours"
+etcd-listen = ":2379"
+etcd-advertise = "http://h:2379"
+"#;
+
 /// Accepted settings are in range, whatever the numbers were.
 #[test]
 fn settings_file() {
     let small = "data-dir = \"d\"\nheartbeat = \"1day\"\nfailover-timeout = 18446744073709551615\n";
     let memory = "storage = \"memory\"\nport = 1\nadmin-port = 0\ncache-mib = 9223372036854775807\n";
-    fuzz!(texts(&[ALL, small, memory]), |case: &mut Case| {
+    for valid in [PEERS, SECURE, OWN_CERTIFICATES] {
+        let flags = settings::from_text::<Flags>(Path::new("kvd.toml"), valid).expect(valid);
+        Config::from_flags(flags).expect(valid);
+    }
+    fuzz!(texts(&[ALL, PEERS, SECURE, OWN_CERTIFICATES, small, memory]), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
         let (flags, taken) = peak_of(|| settings::from_text::<Flags>(Path::new("kvd.toml"), text));
         // Two bytes of a dotted key make a table of over 1 KiB.

@@ -12,6 +12,7 @@ use quorumkv_tables::Address;
 use super::access::user_row;
 use super::encoded::{change_value, record_value, stored_row};
 use super::{configuration_at, request_at};
+use crate::KeyVersion;
 use crate::format::{self, ChangeId, ChangeRow, DataRow, MetaRow, StoredValue};
 use crate::ledger::Ledger;
 use crate::snapshot::{self, Table};
@@ -116,6 +117,19 @@ fn data_row() {
         let again = stored_row(&row);
         assert!(again.len() <= case.bytes.len());
         assert_eq!(DataRow::decode(&again), Ok(row));
+    });
+}
+
+/// A row in the temporary file of an export: that of the data unless it is a delete, the key, and its length.
+#[test]
+fn key_version() {
+    let put = stored_row(&DataRow { id: id(), meta: metas()[3], value: StoredValue::Inline("value".into()) });
+    fuzz!(vec![[&put[..], b"key\0\x03"].concat(), b"key\0\x03".to_vec()], |case: &mut Case| {
+        let Some(version) = KeyVersion::decode(&case.bytes) else { return };
+        let mut again = Vec::new();
+        version.encode(&mut again);
+        assert!(again.len() <= case.bytes.len());
+        assert_eq!(KeyVersion::decode(&again), Some(version));
     });
 }
 

@@ -118,6 +118,55 @@ fn manifest() {
     });
 }
 
+/// The file of a table with several blocks, whose rows shadow those of an older one. What passes the check of all
+/// bytes can be read.
+#[test]
+fn table_file() {
+    let fixture = Fixture::sample();
+    fixture.commit(&mut |edit| {
+        edit.put(PLAIN, b"key-a", &[1; 130]);
+        (0..20).for_each(|row| edit.delete(PLAIN, &[b'l', row]));
+        edit.put(PLAIN, b"m", b"the last");
+    });
+    fixture.database.checkpoint().expect("checkpoint");
+    let snapshot = fixture.database.snapshot();
+    let table = &snapshot.layout.trees[PLAIN.0].runs[1].tables[0];
+    assert!(
+        table.blocks > 1 && table.filter_pages == 1 && table.embedded.is_none(),
+        "{:?}",
+        table.descriptor
+    );
+    let index = table.index(Access::ONCE).expect("it is intact");
+    let mut frames = Vec::from_iter((0..index.blocks()).map(|block| index.frame(block)));
+    frames.extend([table.filter_at..table.index_at, table.index_at..table.length]);
+    let path = snapshot.context.path(table.number);
+    let name = path.to_str().expect("paths are text");
+    fuzz!(vec![fixture.files.get(name)], |case: &mut Case| {
+        case.bytes.truncate(table.length as usize);
+        for place in &frames {
+            let frame = case.bytes.get_mut(place.start as usize..place.end as usize);
+            if let Some((checked, checksum)) = frame.and_then(<[u8]>::split_last_chunk_mut) {
+                *checksum =
+                    crc32c::crc32c_append(frame::seed(table.number, place.start), checked).to_le_bytes();
+            }
+        }
+        fixture.files.set(name, &case.bytes);
+        let (reopened, is_intact) =
+            (fixture.open().expect("it reads no table").snapshot(), table.verify().is_ok());
+        let scan = |interval, direction| rows(&mut reopened.scan(PLAIN, interval, direction)).map(drop);
+        let part = (Bytes::from_static(b"l"), Some(Bytes::from_static(b"m")));
+        for read in [
+            reopened.get(PLAIN, b"key-a", Access::CACHED, <[u8]>::len).map(drop),
+            scan(ALL, Direction::Ascending),
+            scan(ALL, Direction::Descending),
+            scan(part.clone(), Direction::Ascending),
+            scan(part, Direction::Descending),
+        ] {
+            assert!(read.is_ok() || !is_intact && matches!(read, Err(Error::Damaged { .. })), "{read:?}");
+        }
+    });
+}
+
 #[test]
 fn a_manifest_with_one_number_for_two_tables_is_malformed() {
     let decode = |content| Manifest::decode(&frame::open(content, frame::seed(0, 0))?, SCHEMAS.len());
