@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,7 +38,7 @@ def reach_by_function(binaries: Mapping[Target, Path]) -> dict[str, Reach]:
     return best_copies(copies)
 
 
-def count_edges(functions: Sequence[Symbol], reached: Set[int]) -> list[tuple[str, Reach]]:
+def count_edges(functions: Sequence[Symbol], reached: set[int]) -> list[tuple[str, Reach]]:
     hits = Counter(functions[edge] for edge in reached)
     return [(symbol.name, Reach(hits[symbol], edges)) for symbol, edges in Counter(functions).items()]
 
