@@ -2,9 +2,12 @@
 
 use std::fs;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
+use crate::der::{self, tag};
 use crate::files;
 use crate::identity::Certificate;
 use crate::pki::tests::{NOW, sample};
@@ -15,11 +18,68 @@ use crate::users::{Salts, Users};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
+const REVOCATIONS: &[u8] = b"\x30\x11\x30\x0f\x30\0\x30\0\x17\0\x30\x07\x30\x05\x02\x01\x07\x17\0";
+
 fn sample_certificate(name: &str) -> CertificateDer<'static> {
     files::certificates(&sample(&format!("{name}.pem"))).unwrap().remove(0)
 }
 
-/// Only what an authority has signed is verified. The samples are fixed, so that the corpus keeps its signatures.
+/// The authority `p256` with one field replaced. That breaks its signature, which is not checked in a root.
+fn altered(field: usize, value: &[u8]) -> Vec<u8> {
+    let original = sample_certificate("p256");
+    let mut trailer = der::inner(&original, tag::SEQUENCE).unwrap();
+    let fields = der::all(der::content(&mut trailer, tag::SEQUENCE).unwrap()).unwrap();
+    let mut fields = Vec::from_iter(fields.iter().map(|it| it.whole));
+    fields[field] = value;
+    sequence(&[&sequence(&fields), trailer])
+}
+
+fn sequence(parts: &[&[u8]]) -> Vec<u8> {
+    der::encode(tag::SEQUENCE, &parts.concat())
+}
+
+/// Certificates with the hashes, string types and extensions that `samples/` lacks.
+fn variants() -> Vec<Vec<u8>> {
+    const ALGORITHM: usize = 2;
+    const SUBJECT: usize = 5;
+    const EXTENSIONS: usize = 7;
+    let id = |id: &[u8]| der::encode(tag::OBJECT_IDENTIFIER, id);
+    let rsa = |hash, parameters: &[u8]| {
+        sequence(&[&id(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, hash]), parameters])
+    };
+    let ecdsa = |hash: &[u8]| sequence(&[&id(&[b"\x2a\x86\x48\xce\x3d\x04", hash].concat())]);
+    let name = |kind, text: &[u8]| {
+        sequence(&[&der::encode(tag::SET, &sequence(&[&id(&[0x55, 4, 3]), &der::encode(kind, text)]))])
+    };
+    let extension =
+        |number, value: &[u8]| sequence(&[&id(&[0x55, 29, number]), &der::encode(tag::OCTET_STRING, value)]);
+    let extensions = |all: &[&[u8]]| der::encode(tag::EXPLICIT_3, &sequence(all));
+
+    let signs_certificates = extension(15, b"\x03\x02\x01\x06");
+    let no_intermediates = extension(19, b"\x30\x06\x01\x01\xff\x02\x01\0");
+    let for_clients = extension(37, &sequence(&[&id(&[0x2b, 6, 1, 5, 5, 7, 3, 2])]));
+    let hosts = extension(
+        17,
+        &sequence(&[b"\x82\x0fkv1.example.com", b"\x87\x04\x7f\0\0\x01", &der::encode(0x87, &[1; 16])]),
+    );
+    vec![
+        // MD5, SHA-224, PSS with its default hash, SHA-1 and SHA-384.
+        altered(ALGORITHM, &rsa(4, b"")),
+        altered(ALGORITHM, &rsa(14, b"")),
+        altered(ALGORITHM, &rsa(10, &sequence(&[]))),
+        altered(ALGORITHM, &ecdsa(&[1])),
+        altered(ALGORITHM, &ecdsa(&[3, 3])),
+        // A T61String and a BMPString.
+        altered(SUBJECT, &name(0x14, b"gr\xfcn")),
+        altered(SUBJECT, &name(0x1e, b"\0a\xd8\x3d\xde\0")),
+        altered(EXTENSIONS, &extensions(&[&signs_certificates, &no_intermediates, &for_clients, &hosts])),
+        altered(EXTENSIONS, &extensions(&[&signs_certificates])),
+        altered(EXTENSIONS, b""),
+    ]
+}
+
+/// Only what an authority has signed is verified, with the case as the certificate and as the authority. The
+/// samples are fixed, so that the corpus keeps its signatures.
 #[test]
 fn certificate() {
     let authorities = ["p256", "p384", "p521", "rsa", "short"].map(sample_certificate);
@@ -35,7 +95,8 @@ fn certificate() {
     let samples = [&authorities[..], &issued.map(sample_certificate)].concat();
     let names = Vec::from_iter(samples.iter().map(|der| Certificate::parse(der).common_name().to_owned()));
     let authorities = Authorities::new(authorities.into());
-    fuzz!(samples.iter().map(|der| der.to_vec()).collect(), |case: &mut Case| {
+    let leaf = sample_certificate("p256-directory");
+    fuzz!(samples.iter().map(|der| der.to_vec()).chain(variants()).collect(), |case: &mut Case| {
         let certificate = Certificate::parse(&case.bytes.clone().into());
         assert!(certificate.common_name().len() <= 2 * case.bytes.len());
         assert!(!certificate.fits(&["kv*.example.com".to_owned()]) || !certificate.hosts().is_empty());
@@ -43,17 +104,35 @@ fn certificate() {
         if authorities.verify(&case.bytes[..].into(), &[], Purpose::Client, NOW).is_ok() {
             assert!(names.iter().any(|name| name == certificate.common_name()));
         }
+        let root = Authorities::new(vec![case.bytes.clone().into()]);
+        if root.verify(&leaf, &[], Purpose::Client, NOW).is_ok() {
+            assert!(certificate.common_name() == "p256" || case.bytes == *leaf);
+        }
     });
 }
 
-/// A file of certificates or of a key, in any encoding.
+/// A file of certificates, of revocations or of a key, in any encoding.
 #[test]
 fn pem_file() {
     let texts =
         ["p256.pem", "p256.key", "p521.key", "p521-sec1.key"].map(|name| fs::read(sample(name)).unwrap());
-    let wide = texts[1].iter().flat_map(|&byte| [byte, 0]).collect();
+    let pem = |label, bytes| {
+        format!("-----BEGIN {label}-----\r\n{}\r\n-----END {label}-----", STANDARD.encode(bytes))
+    };
+    let little = Vec::from_iter(texts[1].iter().flat_map(|&byte| [byte, 0]));
+    let big = Vec::from_iter(texts[1].iter().flat_map(|&byte| [0, byte]));
+    let others = [
+        [b"\xef\xbb\xbf", &texts[1][..]].concat(),
+        [b"\xff\xfe", &little[..]].concat(),
+        [b"\xfe\xff", &big[..]].concat(),
+        little,
+        big,
+        pem("X509 CRL", REVOCATIONS).repeat(2).into_bytes(),
+        pem("ENCRYPTED PRIVATE KEY", b"key").into_bytes(),
+        REVOCATIONS.to_vec(),
+    ];
     let file = tempfile::NamedTempFile::new().unwrap();
-    fuzz!([&texts[..], &[wide]].concat(), |case: &mut Case| {
+    fuzz!([&texts[..], &others].concat(), |case: &mut Case| {
         fs::write(&file, &case.bytes).unwrap();
         assert!(!files::certificates(file.path()).is_ok_and(|chain| chain.is_empty()));
         let _ = (files::authorities(file.path()), files::revocations(file.path()));
@@ -66,9 +145,8 @@ fn pem_file() {
 
 #[test]
 fn revocation_list() {
-    let sample = b"\x30\x11\x30\x0f\x30\0\x30\0\x17\0\x30\x07\x30\x05\x02\x01\x07\x17\0";
-    assert!(Revocations::default().add(sample).is_some());
-    fuzz!(vec![sample.to_vec()], |case: &mut Case| {
+    assert!(Revocations::default().add(REVOCATIONS).is_some());
+    fuzz!(vec![REVOCATIONS.to_vec()], |case: &mut Case| {
         let (_, taken) = peak_of(|| Revocations::default().add(&case.bytes));
         assert!(taken <= 128 * case.bytes.len() + 4096, "{} bytes took {taken}", case.bytes.len());
     });

@@ -19,7 +19,9 @@ fn client_messages() {
     let verifier = Verifier::new(Hash::Sha256, b"pencil", 1);
     let binding = Binding { name: "tls-exporter", data: vec![7] };
     let plain = format!("n,,n=user,r=abc\nc=biws,r=abcdef,p={}=", "A".repeat(43));
-    fuzz!(texts(&[&plain, "p=tls-exporter,a=a=2Cb,n=a=3Db,r=x,e=1\nc=,r=xxdef,p="]), |case: &mut Case| {
+    let bound = "p=tls-exporter,,n=,r=x\nc=cD10bHMtZXhwb3J0ZXIsLAc=,r=xxdef,p=AAAA";
+    let escaped = "p=tls-exporter,a=a=2Cb,n=a=3Db,r=x,e=1\nc=,r=xxdef,p=";
+    fuzz!(texts(&[&plain, bound, escaped, "y,,n=,r=x\nc=eSws,r=xdef,p=AAAA"]), |case: &mut Case| {
         let [first, last] = messages(case);
         let Ok(first) = ClientFirst::parse(first) else { return };
         assert!(!first.user().contains('\0'));
