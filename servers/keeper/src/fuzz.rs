@@ -226,12 +226,13 @@ fn acl() {
 /// The first byte is the scheme's length.
 #[test]
 fn authentication() {
-    let samples = texts(&["\u{6}digestu:p", "\u{2}ip10.0.0.1", "\u{6}digest:", "\u{5}world"]);
+    let samples = texts(&["\u{6}digestu:p", "\u{2}ip10.0.0.1", "\u{6}digest:", "\u{5}world", "\u{4}x509"]);
+    let known = [Id::new("ip", "10.0.0.1"), Id::new("x509", "CN=a")];
     fuzz!(samples, |case: &mut Case| {
         let (length, rest) = case.bytes.split_first().unwrap_or((&0, &[]));
         let (scheme, auth) = rest.split_at(usize::from(*length).min(rest.len()));
         let Ok(scheme) = std::str::from_utf8(scheme) else { return };
-        let (ids, taken) = peak_of(|| authenticate(scheme, Some(auth), &[], Some("super:hash")));
+        let (ids, taken) = peak_of(|| authenticate(scheme, Some(auth), &known, Some("super:hash")));
         assert!(taken <= 16 * auth.len() + 512, "{} bytes allocated {taken}", auth.len());
         if let Ok(ids) = ids {
             assert!(

@@ -37,6 +37,7 @@ fn changes() -> Vec<Change> {
     }
     changes.push(Change::Multi(changes.clone()));
     changes.push(Change::Multi(Vec::new()));
+    changes.push(Change::ResumeSession { timeout_ms: 4000 });
     changes
 }
 
