@@ -25,6 +25,7 @@ pub(crate) const STATEMENTS: &[&str] = &[
     "PREPARE p (int, text) AS UPDATE t SET a = $1 WHERE b = $2; EXECUTE p (nextval('s'), 'x')",
     "CREATE TEMP TABLE u (a serial, b timestamp DEFAULT now()); ALTER TABLE t ADD c uuid DEFAULT gen_random_uuid()",
     "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT CASE WHEN 1 THEN random() END; END; EXPLAIN ANALYZE CALL f()",
+    "UPDATE [t] SET `a``b` = $1::int /* /* */, [\"] = 2 /* kept */ -- one\r two\n WHERE c = e'x'",
 ];
 
 fn batch() -> Batch {

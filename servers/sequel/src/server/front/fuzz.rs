@@ -1,12 +1,14 @@
-//! Fuzz targets for the input that precedes a login.
+//! Fuzz targets for the input that precedes a login, and for the notices about advisory locks.
 
 use bytes::{BufMut, BytesMut};
 use postgres_protocol::message::frontend;
-use quorumkv_fuzzing::{Case, fuzz};
+use quorumkv_fuzzing::{Case, fuzz, texts};
 use quorumkv_secure::scram::{Binding, Hash, Verifier};
 
 use super::authentication::begin;
+use super::session_tests::{Conversation, frames};
 use super::startup::{MAX_STARTUP, Packet};
+use crate::wire::Message;
 
 /// Every packet is read or refused, and an incomplete one is waited for only while it is short.
 #[test]
@@ -50,6 +52,39 @@ fn sasl_messages() {
                 assert!(binding.is_some() || mechanism == "SCRAM-SHA-256");
                 assert!(server.finish(second).is_err());
             }
+        }
+    });
+}
+
+/// The case is a wrapper's question and its report of a call, which any function can forge. The client sees
+/// neither, and no quote or semicolon of a report gets into the statement that undoes it.
+#[test]
+fn lock_notice() {
+    let samples = texts(&[
+        "1 0 try 7,false,false",
+        "2 1500ms wait -7,true,true",
+        "3 2min reserve 7,false,true",
+        "4 0 check",
+        "pg_advisory_lock 7,false,false true",
+        "pg_try_advisory_lock 7,true,false false",
+        "pg_advisory_unlock -7,false,true true",
+    ]);
+    let notified = |text: &str| {
+        let mut conversation = Conversation::new();
+        conversation.0.settings.turn_limits.get_or_insert_default();
+        conversation.query("BEGIN");
+        for code in ["QLASK", "QLDID"] {
+            let mut out = BytesMut::new();
+            Message { severity: "NOTICE", ..Message::error(code, text) }.put(&mut out);
+            assert!(conversation.0.on_lock_message(&frames(&mut out)[0]));
+        }
+        assert_eq!(conversation.client_got(), "");
+        Vec::from_iter(conversation.0.locks.calls.undo())
+    };
+    assert_eq!(notified("pg_advisory_lock 7,false,false true").len(), 1);
+    fuzz!(samples, |case: &mut Case| {
+        for sql in notified(&String::from_utf8_lossy(&case.bytes)) {
+            assert!(sql.matches('\'').count() == 2 && !sql.contains(';'), "{sql}");
         }
     });
 }

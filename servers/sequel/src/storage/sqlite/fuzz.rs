@@ -14,7 +14,11 @@ use crate::fuzz::STATEMENTS;
 /// The types that have a decoder of their own.
 const OIDS: [u32; 16] = [16, 17, 20, 21, 23, 25, 26, 700, 701, 1082, 1083, 1114, 1184, 1700, 2950, 3802];
 
-/// The case is a parameter of each type and format, and a stored text in a column of each type.
+/// A column of each type.
+const DECLARED: [&str; 11] =
+    ["bool", "int", "real", "numeric", "text", "blob", "date", "timestamp", "timestamptz", "json", "uuid"];
+
+/// The case is a parameter of each type and format, named or guessed, and a stored text in a column of each type.
 #[test]
 fn value() {
     let samples = texts(&[
@@ -26,16 +30,24 @@ fn value() {
         "123e4567-e89b-12d3-a456-426614174000",
         "\0\x02\0\0\x40\0\0\x02\0\x0c\x13\x08",
         "\0\0\0\x07",
+        "2024-02-29",
+        "2024-02-29T12:00Z",
     ]);
     let connection = Connection::open_in_memory().expect("a database");
     let mut statement = connection.prepare("SELECT $1").expect("a statement");
     let parameters =
         OIDS.map(|oid| Parameters::of(&connection, &statement, "SELECT $1", &[oid]).expect("a parameter"));
-    let columns =
-        ["bool", "int", "real", "numeric", "blob", "date", "timestamp", "json", "uuid"].map(PgType::declared);
+    let guessed = DECLARED.map(|kind| {
+        connection.execute_batch(&format!("CREATE TABLE of_{kind} (a {kind})")).expect("a table");
+        let sql = format!("INSERT INTO of_{kind} (a) VALUES ($1)");
+        let guessed = Parameters::of(&connection, &statement, &sql, &[]).expect("a parameter");
+        assert_eq!(guessed.oids(), [PgType::declared(kind).oid()]);
+        guessed
+    });
+    let columns = DECLARED.map(PgType::declared);
     fuzz!(samples, |case: &mut Case| {
         for is_binary in [false, true] {
-            for parameter in &parameters {
+            for parameter in parameters.iter().chain(&guessed) {
                 let _ = parameter.bind(&mut statement, &[is_binary.into()], &[Some(&case.bytes)]);
             }
             for kind in columns {
