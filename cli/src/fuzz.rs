@@ -1,11 +1,14 @@
 //! Arbitrary bytes as import input, as checkpoints and as transactions.
 
+use std::io::Read;
 use std::sync::Arc;
 
+use flate2::Compression;
+use flate2::read::GzEncoder;
 use quorumkv_fuzzing::{Case, fuzz, texts};
 use quorumkv_keys::formats::{self, Options};
 use quorumkv_records::error::is_defect;
-use quorumkv_records::lines::{Lines, format};
+use quorumkv_records::lines::{Lines, Record, format};
 
 use crate::checkpoint::Mark;
 use crate::commands::txn::parser;
@@ -18,6 +21,10 @@ fn import_lines() {
         "{\"key\":\"a\",\"value\":\"1\"}\n\n{\"key\":\"b\",\"value\":\"\",\"version\":\"9\"}",
         "{\"key_base64\":\"aw==\",\"value_base64\":\"/v8=\"}\r\n",
         "{\"value\":\"gr\\u00fcn\\n\\\"\\\\\",\"key\":\"\\ud83d\\ude00\",\"version\":{\"a\":[1,2.5e3,null]}}",
+        r#"{"Key":"a","Value":null,"Flags":1,"Session":"s","Namespace":"default","Partition":"p"}"#,
+        r#"{"key":"a","flags":0,"value":"Yg==","session":"","namespace":"n","partition":null}"#,
+        r#"{"key":"YQ==","mod_revision":2}"#,
+        r#"{"quorumkv_backup":1}"#,
     ]);
     fuzz!(samples, |case: &mut Case| {
         let mut lines = Lines::new(&case.bytes[..]);
@@ -33,7 +40,8 @@ fn import_lines() {
             assert!(!record.key.is_empty() && record.key.len() + record.value.len() <= bytes.len());
             let written = format(&record.key, &record.value);
             let again = Lines::new(written.as_bytes()).next().expect("read").expect("a line").record;
-            assert_eq!(again, Ok(Some(record)));
+            // An import drops the omitted properties, so they are not written.
+            assert_eq!(again, Ok(Some(Record { omitted: Vec::new(), ..record })));
         }
         assert_eq!(end, case.bytes.len());
     });
@@ -42,21 +50,31 @@ fn import_lines() {
 /// Any input is converted to lines that are records, or is refused as a defect.
 #[test]
 fn import_formats() {
-    let samples = texts(&[
+    let mut samples = texts(&[
         "sep=;\r\nTitle\r\nkey; value;\r\na; \"b\"\"\r\nc\" ;\r\n;;\r\n",
         "[{\"key\":\"a\",\"value\":\"\\\"}\"},\n{\"key\":\"b\",\"flags\":0,\"value\":\"Yg==\"}]",
         "{\"header\":{},\"kvs\":[{\"key\":\"YQ==\",\"value\":\"Yg==\"}],\"more\":false,\"count\":1}",
         "k\0e\0y\0,\0v\0a\0l\0u\0e\0\n\0a\0,\0b\0",
+        "\u{feff}| Key | Value base64 |\n|---|:-:|\n| \u{e4} | Yg== |\n",
+        "key\t\"value\"\tversion\n\"a\"\tb\\n\t1\nkey\tvalue\t\nc\t\"d\te\nf\"\t2",
+        r#"{"kvs":[{"key":"YQ==","lease":"7"}],"more":true,"count":"2"}
+           {"kvs":[{"key":"Yg==","value":"Yg=="}],"count":1} {"kvs":null}"#,
     ]);
+    let mut packed = Vec::new();
+    GzEncoder::new(&b"key,value\na,b\n"[..], Compression::fast())
+        .read_to_end(&mut packed)
+        .expect("memory is read");
+    samples.push(packed);
     fuzz!(samples, |case: &mut Case| {
-        let read =
-            formats::open(&case.bytes[..], Options::default(), Arc::new(|_| {})).and_then(|converted| {
-                let mut lines = Lines::new(converted.lines);
-                while let Some(line) = lines.next()? {
-                    assert!(converted.is_as_given || matches!(line.record, Ok(Some(_))), "{line:?}");
-                }
-                Ok(())
-            });
+        let options =
+            Options { allow_empty_values: case.flavour & 1 != 0, allow_partial: case.flavour & 2 != 0 };
+        let read = formats::open(&case.bytes[..], options, Arc::new(|_| {})).and_then(|converted| {
+            let mut lines = Lines::new(converted.lines);
+            while let Some(line) = lines.next()? {
+                assert!(converted.is_as_given || matches!(line.record, Ok(Some(_))), "{line:?}");
+            }
+            Ok(())
+        });
         assert!(read.as_ref().err().is_none_or(is_defect), "{read:?}");
     });
 }
@@ -87,6 +105,9 @@ fn transaction_text() {
         "if absent(--from a --to b) then if lease(“k”) = none then del --all end; get k",
         "mod(\"k\") > \"0\"\r\n\r\nput k v\r\n\r\nget a c\r\n",
         "p\0u\0t\0 \0a\0 \0b\0",
+        "if exists(a) && created(a) < 2 and count(--prefix a) == 1 then del a; rm b --prefix else set ‘c’ \"\\u00e9\\n\" end",
+        "get a --from-key --reverse --keys-only; get --to b --count-only; delete --from x",
+        "ver(\"k\") = \"1\"\n# c\n\ndel a c\n",
     ]);
     fuzz!(samples, |case: &mut Case| match parser::parse(&case.bytes) {
         Ok(transaction) => assert_eq!(transaction.validate(), Ok(())),

@@ -7,8 +7,8 @@ use quorumkv_fuzzing::{Case, fuzz};
 use crate::bolt::fnv1a;
 use crate::cluster::Cluster;
 use crate::raft::{
-    AuthChange, Caller, Checkpoint, Checkpoints, Entry, HardState, Identity, InternalRequest, Record,
-    SnapFile, Snapshot, SnapshotMark, V2Request, Write,
+    Attributes, AuthChange, Caller, Checkpoint, Checkpoints, Entry, HardState, Identity, InternalRequest,
+    Publication, Record, SnapFile, Snapshot, SnapshotMark, V2Request, Write,
 };
 use crate::replay::Replay;
 use crate::tests::{Model, change, decode, encode, history, put, replay, segment, segment_of};
@@ -16,7 +16,9 @@ use crate::wal::ENTRY;
 use crate::{Defect, FileError, Metadata};
 
 const STORE: &str = r#"{"Root":{"Path":"/","Value":"","Children":{
-    "0":{"Path":"/0/members/a1/raftAttributes","Value":"{\"peerURLs\":[\"a\"]}"},"1":{"Path":"/1/key","Value":""}}}}"#;
+    "0":{"Path":"/0/members/a1/attributes","Value":"{\"name\":\"one\"}"},
+    "1":{"Path":"/0/members/a1/raftAttributes","Value":"{\"peerURLs\":[\"a\"],\"isLearner\":true}"},
+    "2":{"Path":"/0/removed_members/b2","Value":"","Children":null},"3":{"Path":"/1/key","Value":""}}}}"#;
 
 fn entries() -> [Entry; 5] {
     let v2 = |index, method: &str, path: &'static str| {
@@ -34,6 +36,36 @@ fn entries() -> [Entry; 5] {
         v2(3, "PUT", "/0/members/1/attributes"),
         v2(4, "DELETE", "/1/key"),
         change(5, 3, 2, r#"{"peerURLs":["b"],"isLearner":true,"isPromote":false}"#),
+    ]
+}
+
+/// Entries that follow [`entries`], with the other changes of members and of v2 keys.
+fn later_entries() -> [Entry; 8] {
+    let normal = |index, request: InternalRequest| Entry {
+        kind: 0,
+        term: 1,
+        index,
+        data: request.encode_to_vec().into(),
+    };
+    let v2 = |method: &str| InternalRequest {
+        v2: Some(V2Request {
+            method: method.into(),
+            path: "/1/d".into(),
+            is_recursive: true,
+            ..V2Request::default()
+        }),
+        ..InternalRequest::default()
+    };
+    let publication = Some(Publication { member: 2, attributes: Some(Attributes { name: "two".into() }) });
+    [
+        change(6, 3, 3, r#"{"peerURLs":["c"],"isLearner":true}"#),
+        change(7, 0, 2, r#"{"peerURLs":null,"isPromote":true}"#),
+        change(8, 2, 2, r#"{"peerURLs":["d"]}"#),
+        change(9, 1, 1, ""),
+        change(10, 0, 1, r#"{"peerURLs":["a"]}"#),
+        normal(11, InternalRequest { publication, ..InternalRequest::default() }),
+        normal(12, v2("POST")),
+        normal(13, v2("DELETE")),
     ]
 }
 
@@ -62,8 +94,17 @@ fn other_requests() -> Vec<InternalRequest> {
     let txn = r#"{"compare":[{"key":"YQ==","target":2,"mod_revision":2}],
         "success":[{"request_put":{"key":"YQ==","ignore_lease":true}},{"request_range":{"key":"Yg==","revision":1}}],
         "failure":[{"request_txn":{"success":[{"request_delete_range":{"key":"YQ=="}}]}}]}"#;
+    let overlapping = r#"{"compare":[{"key":"YQ==","result":1,"version":0},
+        {"key":"YQ==","target":1,"result":2,"create_revision":9},{"key":"YQ==","target":4,"lease":7},
+        {"key":"YQ==","range_end":"Yw==","target":3,"result":3,"value":"eA=="}],
+        "success":[{"request_put":{"key":"Yg==","lease":7}},{"request_put":{"key":"Yg==","prev_kv":true}},
+        {"request_delete_range":{"key":"YQ==","range_end":"Yw=="}},{"request_put":{"key":"YQ==","ignore_value":true}}]}"#;
+    // Only earlier releases admit this nested put, which the user's role does not permit.
+    let disputed = r#"{"success":[{"request_txn":{"success":[{"request_put":{"key":"eg=="}}]}}]}"#;
     let writes = [
         Write::Txn(json(txn)),
+        Write::Txn(json(overlapping)),
+        Write::Txn(json(disputed)),
         Write::Delete(json(r#"{"key":"YQ==","range_end":"Yw==","prev_kv":true}"#)),
         Write::Compact(json(r#"{"revision":2}"#)),
         Write::Revoke(json(r#"{"ID":7}"#)),
@@ -150,7 +191,8 @@ fn records() {
     ];
     // The value of the put would take most mutations.
     let short = |entry: Entry| if entry.index == 2 { Entry { data: "".into(), ..entry } } else { entry };
-    let records = others.into_iter().chain(entries().map(|entry| (ENTRY, short(entry).encode_to_vec())));
+    let entries = entries().into_iter().chain(later_entries());
+    let records = others.into_iter().chain(entries.map(|entry| (ENTRY, short(entry).encode_to_vec())));
     let sample = records.flat_map(|(kind, data)| {
         Record { kind, checksum: 0, data: data.into() }.encode_length_delimited_to_vec()
     });
@@ -179,7 +221,9 @@ fn requests() {
 /// The content of an entry whose checksum is right.
 #[test]
 fn entry() {
-    fuzz!(Vec::from(entries().map(|entry| entry.data.to_vec())), |case: &mut Case| {
+    let samples = entries().into_iter().chain(later_entries()).map(|entry| entry.data.to_vec());
+    let requests = setup().into_iter().chain(other_requests()).map(|request| request.encode_to_vec());
+    fuzz!(samples.chain(requests).collect(), |case: &mut Case| {
         let entry =
             Entry { kind: (case.flavour % 2).into(), term: 1, index: 2, data: case.bytes.clone().into() };
         if let Some((keys, _)) = accepted(replay(&segment(&[put(1, 1, "a"), entry]))) {

@@ -5,9 +5,23 @@ use std::io::Read;
 use flate2::Compression;
 use flate2::read::GzEncoder;
 use quorumkv_fuzzing::{Case, fuzz, texts};
+use quorumkv_protocol::access::{Grant, Record, Role, Scope, User};
 
-use super::tests::{KEYS_ONLY, decode, encode, sample};
-use super::{BackupError, Item, Reader, access_tests};
+use super::tests::{KEYS_ONLY, decode, encode, header, sample};
+use super::{BackupError, Header, Item, Reader, Settings, access_tests};
+
+/// Backups with the optional members that the other samples lack, and without those that they have.
+fn rare_members() -> [String; 2] {
+    let scope = Scope::Range { from: "a".into(), to: Some(vec![0xff].into()) };
+    let role = Role { grants: vec![Grant { scope, read: false, write: true }], ..Role::new("r") };
+    let user = User { roles: vec!["r".to_owned(), "root".to_owned()], ..User::new("u") };
+    let without_users =
+        Header { settings: Some(Settings::default()), lacks_users: true, requires_login: true, ..header() };
+    [
+        encode(header(), &[Record::Role(role), Record::User(user)].map(Item::Access)),
+        encode(without_users, &[]),
+    ]
+}
 
 /// Any input is refused as a defect, or has as many records as it says.
 #[test]
@@ -17,6 +31,7 @@ fn backup() {
         .read_to_end(&mut packed)
         .expect("memory is read");
     samples.extend([packed, KEYS_ONLY.encode_utf16().flat_map(u16::to_le_bytes).collect()]);
+    samples.extend(rare_members().map(String::into_bytes));
     fuzz!(samples, |case: &mut Case| {
         match decode(&case.bytes) {
             Ok((items, summary)) => {

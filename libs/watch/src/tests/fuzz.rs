@@ -25,11 +25,17 @@ fn requests() {
     fuzz!(samples.to_vec(), |case: &mut Case| {
         let Ok(requests) = frame::decode::<[WatchRequest; 4]>(&case.bytes) else { return };
         let (node, random) = (&mut Node::new(2 << 10), &mut Rng::with_seed(2));
-        node.switch_history(true);
+        node.switch_history(case.flavour & 1 == 0);
         let mut client = Client::new(node.open(100));
         for request in requests {
             (0..3).for_each(|_| write(node, random));
             node.feed();
+            if case.flavour & 2 == 0 {
+                // The stream's cursor advances, so that a new watch can begin behind it.
+                node.route();
+                let responses = node.step(&mut client.stream);
+                client.receive(node, responses);
+            }
             match request {
                 WatchRequest::Create { watch, filter, after } if !client.watches.contains_key(&watch) => {
                     client.create(node, watch.0, filter, after.map(Version::get));
