@@ -68,15 +68,22 @@ async fn fetch_from(listener: &TcpListener, bytes: &[u8], logs_in: bool) -> Resu
         login: logs_in.then(|| ("bob".to_owned(), Secret::new("password"))),
         digests: logs_in.then(|| Secret::new("super:password")).into_iter().collect(),
     };
+    // A test that runs in parallel may dial a port that it has freed, so the first connection can be another's.
     let serve = async {
-        let (mut stream, _) = listener.accept().await?;
-        stream.write_all(bytes).await?;
-        stream.shutdown().await?;
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        let mut streams = Vec::new();
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            // These fail if the client has left.
+            let _ = stream.write_all(bytes).await;
+            let _ = stream.shutdown().await;
+            streams.push(stream);
+        }
     };
     let address = listener.local_addr().unwrap().to_string();
-    // The server fails if the client leaves bytes unread.
-    tokio::join!(fetch(&address, &credentials), serve).0
+    tokio::select! {
+        fetched = fetch(&address, &credentials) => fetched,
+        never = serve => never,
+    }
 }
 
 /// The client never waits for a server that has closed, and allocates at most one packet before it has arrived.
