@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::block::compare;
 use crate::cursor::{Cursor, Direction, Walk};
 use crate::error::{Error, Result};
+use crate::gaps::Gap;
 use crate::layout::Tree;
 use crate::table::Access;
 
@@ -106,6 +107,7 @@ impl<'a> Scan<'a> {
                 // Looking at doubling distances at most doubles the steps.
                 if count.is_power_of_two()
                     && let Some(gap) = self.tree.gaps.around(key)
+                    && self.is_ahead(&gap)
                 {
                     match self.walk.direction {
                         Direction::Ascending => self.interval.0 = gap.end,
@@ -125,6 +127,14 @@ impl<'a> Scan<'a> {
             self.record_gap(first, &last);
         }
         Ok(self.row().is_some())
+    }
+
+    /// Whether skipping this gap narrows the interval. With rows out of order it may not, and the scan would never end.
+    fn is_ahead(&self, gap: &Gap) -> bool {
+        match self.walk.direction {
+            Direction::Ascending => gap.end > self.interval.0,
+            Direction::Descending => self.interval.1.as_ref().is_none_or(|to| gap.start < *to),
+        }
     }
 
     fn record_gap(&self, first: &Bytes, last: &[u8]) {
