@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `frame`, `block`, `index`, `filter`, `manifest` | the formats |
 //! | `files`, `context` | the file system, open files and the cache |
-//! | `builder`, `table` | write and read one table |
+//! | `builder`, `table`, `key_check` | write, read and verify one table |
 //! | `layout` | which tables a database consists of |
 //! | `cursor`, `scan`, `gaps`, `snapshot` | reads |
 //! | `edit`, `merge`, `values`, `maintenance` | derive the next layout |
@@ -29,6 +29,7 @@ mod filter;
 mod frame;
 mod gaps;
 mod index;
+mod key_check;
 mod layout;
 mod maintenance;
 mod manifest;

@@ -18,6 +18,7 @@ use crate::files::File;
 use crate::filter::{self, Fingerprint};
 use crate::frame;
 use crate::index::Index;
+use crate::key_check::KeyCheck;
 
 /// A larger frame takes too long for a reader that must not wait, even from the page cache.
 const MAX_RESIDENT_BYTES: usize = 128 << 10;
@@ -147,7 +148,7 @@ impl Table {
         self.load(1 + self.filter_pages as usize + block, place, access, Block::is_valid).map(Block::new)
     }
 
-    /// Checks every byte of the file that has the table's name now.
+    /// Checks every byte of the file that has the table's name now, and that a search finds each row.
     pub(crate) fn verify(&self) -> Result<()> {
         let path = self.context.path(self.number);
         let content = match &self.embedded {
@@ -159,9 +160,14 @@ impl Table {
             self.decode(frame.ok_or_else(|| self.damaged("it is truncated"))?.to_vec(), place.start, is_valid)
         };
         let index = Index::new(check(self.index_at..self.length, Index::is_valid)?);
-        (0..index.blocks()).try_for_each(|block| check(index.frame(block), Block::is_valid).map(drop))?;
-        (0..self.filter_pages as usize)
-            .try_for_each(|page| check(self.filter_frame(page), filter::is_valid).map(drop))
+        let pages =
+            (0..self.filter_pages as usize).map(|page| check(self.filter_frame(page), filter::is_valid));
+        let mut keys = KeyCheck::new(self, &index, pages.collect::<Result<_>>()?);
+        for number in 0..index.blocks() {
+            let block = Block::new(check(index.frame(number), Block::is_valid)?);
+            keys.block(number, &block).map_err(|problem| self.damaged(problem))?;
+        }
+        Ok(())
     }
 
     /// Frees its file, and its part of the cache.

@@ -119,7 +119,7 @@ fn manifest() {
 }
 
 /// The file of a table with several blocks, whose rows shadow those of an older one. What passes the check of all
-/// bytes can be read.
+/// bytes can be read, and gives each kind of read the same rows.
 #[test]
 fn table_file() {
     let fixture = Fixture::sample();
@@ -163,6 +163,15 @@ fn table_file() {
             scan(part, Direction::Descending),
         ] {
             assert!(read.is_ok() || !is_intact && matches!(read, Err(Error::Damaged { .. })), "{read:?}");
+        }
+        if is_intact {
+            let all = |direction| rows(&mut reopened.scan(PLAIN, ALL, direction)).expect("it is intact");
+            let ascending = all(Direction::Ascending);
+            assert!(ascending.iter().eq(all(Direction::Descending).iter().rev()), "{ascending:?}");
+            for (key, value) in ascending {
+                let found = reopened.get(PLAIN, &key, Access::CACHED, Bytes::copy_from_slice);
+                assert_eq!(found.expect("it is intact"), Some(value), "{key:?}");
+            }
         }
     });
 }

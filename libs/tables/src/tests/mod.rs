@@ -3,6 +3,7 @@
 mod bounds;
 mod formats;
 mod fuzz;
+mod keys;
 mod maintenance;
 mod memory;
 mod model;

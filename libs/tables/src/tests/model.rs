@@ -77,6 +77,9 @@ impl Model {
     }
 
     fn check(&self, snapshot: &Snapshot, random: &mut Rng) {
+        let mut numbers = snapshot.table_numbers();
+        numbers.start = random.u64(..=numbers.end);
+        snapshot.verify_next(&mut numbers).expect("a scrub finds no damage");
         for _ in 0..8 {
             let key = any_key(random);
             let found = snapshot.get(PLAIN, &key, Access::CACHED, Bytes::copy_from_slice).expect("get");
