@@ -80,6 +80,11 @@ pub(super) struct Position {
 }
 
 impl Position {
+    /// Whether this batch belongs here. One that ends before its base would lead a reader in circles.
+    const fn is_start_of(self, batch: &Batch) -> bool {
+        batch.base == self.offset && batch.last_delta >= 0
+    }
+
     fn after(self, batch: &Batch) -> Self {
         Self { offset: batch.end(), at: self.at + batch.bytes as u64 }
     }
@@ -344,7 +349,7 @@ impl Segment {
     /// The header at a position. Its checksum covers neither its offset nor its length.
     fn header(&self, bytes: &[u8], position: Position) -> io::Result<Batch> {
         let fits = |batch: &Batch| {
-            batch.base == position.offset
+            position.is_start_of(batch)
                 && batch.bytes <= MAX_BATCH_BYTES
                 && position.after(batch).at <= self.bytes()
         };
@@ -424,7 +429,7 @@ fn undamaged(
 ) -> Option<(usize, Position)> {
     let mut length = 0;
     while let Ok(batch) = Batch::read(&bytes[length..])
-        && batch.base == position.offset
+        && position.is_start_of(&batch)
         && bytes[length..].get(..batch.bytes).is_some_and(|whole| fits(whole) && Batch::verify(whole).is_ok())
     {
         (length, position) = (length + batch.bytes, position.after(&batch));

@@ -215,6 +215,24 @@ fn a_damaged_length_leaves_the_batches_before_it_readable() {
 }
 
 #[test]
+fn a_batch_that_ends_before_its_base_is_damaged_despite_its_checksum() {
+    for last_delta in [-1, -2, i32::MIN] {
+        let mut data = TestStore::new();
+        (0..2).for_each(|time_ms| data.append_at(time_ms));
+        let sound = Bytes::from(fs::read(data.first_file()).expect("it is read"));
+        let (first, second) = (sound.slice(..sound.len() / 2), sound.slice(sound.len() / 2..));
+        let backwards = crate::wire::batch::compacted(&second, 1, last_delta, 1);
+        fs::write(data.first_file(), [first.clone(), backwards].concat()).expect("it is written");
+        assert_eq!(data.store.read(ID, 0, 1 << 20).expect("the first is sound"), first);
+        assert!(data.store.read(ID, 1, 1 << 20).is_err(), "{last_delta}");
+        let mut suspect = data.store.take_suspects().pop().expect("the read was noted");
+        assert_eq!(suspect.next_damage().map(|(offset, _)| offset), Some(1));
+        suspect.repair(&second).expect("it is written");
+        assert_eq!(fs::read(data.first_file()).expect("it is read"), sound);
+    }
+}
+
+#[test]
 fn records_without_a_plausible_timestamp_are_retained_from_their_append() {
     const DAY_MS: i64 = 86_400_000;
     for time_ms in [-1, i64::MIN, i64::MAX, now_ms() + 400 * DAY_MS] {
