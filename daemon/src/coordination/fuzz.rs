@@ -5,7 +5,7 @@ use quorumkv_fuzzing::{Case, fuzz, texts};
 use super::candidates::Candidate;
 use super::client_urls::ClientUrl;
 use super::epochs::parse_epoch;
-use super::registry::parse_id;
+use super::registry::{Starts, parse_id};
 
 /// The accepted text is the number in decimal digits; zeros before it and white space around it change
 /// nothing.
@@ -17,6 +17,20 @@ fn epoch_node() {
         let text = std::str::from_utf8(&case.bytes).expect("digits are text");
         let digits = text.trim().trim_start_matches('0');
         assert_eq!(if digits.is_empty() { "0" } else { digits }, epoch.to_string());
+    });
+}
+
+/// The mark of a copy is neither lost nor invented, and what was read is read again as it is written.
+#[test]
+fn start_counter() {
+    let samples = texts(&["0", "17\n", "3 copy", " 18446744073709551615 copy\n", "3 other", "3  copy"]);
+    fuzz!(samples, |case: &mut Case| {
+        let Some(starts) = Starts::parse(&case.bytes) else { return };
+        let text = std::str::from_utf8(&case.bytes).expect("it was read as text");
+        let mut words = text.split_whitespace();
+        assert_eq!(words.next().map(str::parse), Some(Ok(starts.count)));
+        assert_eq!((words.next(), words.next()), (starts.with_copy.then_some("copy"), None));
+        assert_eq!(Starts::parse(starts.to_string().as_bytes()), Some(starts));
     });
 }
 

@@ -77,7 +77,7 @@ pub struct Starts {
 impl Starts {
     const WITH_COPY: &str = "copy";
 
-    fn parse(text: &[u8]) -> Option<Self> {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?.trim();
         let (count, with_copy) = match text.split_once(' ') {
             None => (text, false),
