@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
 
-use crate::block::{BlockBuilder, common_prefix, row_bytes};
+use crate::block::{BlockBuilder, common_prefix, compare, row_bytes};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::files::File;
@@ -47,6 +47,12 @@ impl Builder {
 
     /// Adds a row, or a tombstone for `None`. Keys must ascend.
     pub(crate) fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        // From here on, a checksum would vouch for a key that has changed in faulty memory.
+        if let Some(open) = &self.open
+            && open.block.ends().is_some_and(|(_, last)| compare(last, key).is_ge())
+        {
+            return Err(open.table.damaged("its keys are out of order"));
+        }
         if self.is_full_for(key, value) {
             self.end_table(false)?;
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::block::{Block, compare, row_bytes};
 use crate::error::Result;
 use crate::index::Index;
+use crate::key_check;
 use crate::layout::Run;
 use crate::table::{Access, Table};
 
@@ -25,11 +26,14 @@ pub(crate) struct Walk {
     pub(crate) access: Access,
     /// Tables whose rows are all before this time are skipped.
     pub(crate) since: u64,
+    /// Whether each block gets a [check of its keys](key_check::order).
+    pub(crate) checks_keys: bool,
 }
 
 impl Walk {
     /// The walk of a merge.
-    pub(crate) const ALL: Self = Self { direction: Direction::Ascending, access: Access::ONCE, since: 0 };
+    pub(crate) const ALL: Self =
+        Self { direction: Direction::Ascending, access: Access::ONCE, since: 0, checks_keys: true };
 
     /// The position at which a sequence is entered.
     const fn first(self, count: usize) -> usize {
@@ -52,6 +56,14 @@ impl Walk {
             Direction::Descending => tables.split_off_last(),
         });
         tables.find(|table| table.times.is_none_or(|(_, latest)| latest >= self.since)).map(Arc::as_ref)
+    }
+
+    fn block(self, table: &Table, index: &Index, number: usize) -> Result<Block> {
+        let block = table.block(index, number, self.access)?;
+        if self.checks_keys {
+            key_check::order(table, index, number, &block)?;
+        }
+        Ok(block)
     }
 }
 
@@ -81,7 +93,7 @@ impl<'a> RunCursor<'a> {
         let start = if walk.direction == Direction::Ascending { Some(from) } else { to };
         let index = table.index(walk.access)?;
         let block_number = start.map_or(index.blocks() - 1, |start| index.find(start));
-        let block = table.block(&index, block_number, walk.access)?;
+        let block = walk.block(table, &index, block_number)?;
         let before = start.map_or(block.rows(), |start| block.search(start).unwrap_or_else(|before| before));
         let row = match walk.direction {
             Direction::Ascending => Some(before).filter(|&row| row < block.rows()),
@@ -118,7 +130,7 @@ impl<'a> RunCursor<'a> {
             (self.table, self.index) = (table, table.index(self.walk.access)?);
             self.block_number = self.walk.first(self.index.blocks());
         }
-        self.block = self.table.block(&self.index, self.block_number, self.walk.access)?;
+        self.block = self.walk.block(self.table, &self.index, self.block_number)?;
         self.block.prefix().clone_into(&mut self.key);
         Ok(true)
     }

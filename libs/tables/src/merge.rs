@@ -13,7 +13,7 @@ use crate::block::{compare, row_bytes};
 use crate::builder::Builder;
 use crate::context::Context;
 use crate::cursor::{Cursor, Walk};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::layout::{self, Layout, Run, Tree};
 use crate::options::Address;
 use crate::scan::successor;
@@ -38,10 +38,6 @@ pub(crate) fn step(context: &Arc<Context>, layout: &mut Layout, tree: usize, out
     let is_bottom = mutant!(TombstoneDroppedEarly => true, else output == 0);
     let merge = Merge { context, layout, tree, inputs: &runs[inputs.clone()], is_bottom };
     let part = merge.next_part(runs[output].tables.is_empty())?;
-    // Such a step would be repeated until its output has filled the disk.
-    if part.position.as_ref().is_some_and(|position| merge.inputs.iter().all(|run| *position <= run.from)) {
-        return Err(Error::damaged(&context.directory, "the keys of a table are out of order"));
-    }
 
     let Tree { runs, obsolete_bytes, .. } = &mut layout.trees[tree];
     runs[output].tables.extend(part.tables);

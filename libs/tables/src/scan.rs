@@ -37,7 +37,7 @@ pub struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(crate) const fn new(tree: &'a Tree, interval: Interval, direction: Direction) -> Self {
-        let walk = Walk { direction, access: Access::CACHED, since: 0 };
+        let walk = Walk { direction, access: Access::CACHED, since: 0, checks_keys: false };
         Self { tree, interval, walk, cursor: None, is_done: false, tombstones: 0 }
     }
 

@@ -18,7 +18,7 @@ use crate::files::File;
 use crate::filter::{self, Fingerprint};
 use crate::frame;
 use crate::index::Index;
-use crate::key_check::KeyCheck;
+use crate::key_check;
 
 /// A larger frame takes too long for a reader that must not wait, even from the page cache.
 const MAX_RESIDENT_BYTES: usize = 128 << 10;
@@ -162,10 +162,11 @@ impl Table {
         let index = Index::new(check(self.index_at..self.length, Index::is_valid)?);
         let pages =
             (0..self.filter_pages as usize).map(|page| check(self.filter_frame(page), filter::is_valid));
-        let mut keys = KeyCheck::new(self, &index, pages.collect::<Result<_>>()?);
+        let pages = pages.collect::<Result<Vec<_>>>()?;
         for number in 0..index.blocks() {
             let block = Block::new(check(index.frame(number), Block::is_valid)?);
-            keys.block(number, &block).map_err(|problem| self.damaged(problem))?;
+            key_check::order(self, &index, number, &block)?;
+            key_check::filter(self, &pages, &block)?;
         }
         Ok(())
     }
