@@ -22,6 +22,9 @@ MIN_KILLS = 6
 # Seconds for which a killed node stays away, and for which all three then run. A new leader restarts the TTL of a
 # young lease, so an event can expire only if leaders last longer than that.
 DOWNTIME, UPTIME = 1, 2.5
+# Every other uptime is long enough for a watch to get its first progress notification, which comes after 5 s. An idle
+# cache that was on each victim for a whole compaction interval would resume from a compacted revision.
+LONG_UPTIME = 5.5
 SOAK = "KV_TEST_KUBERNETES_SOAK" in os.environ
 CHECKS = "apiserver_storage_consistency_checks_total"
 
@@ -85,7 +88,7 @@ def kill_nodes(world):
     """Kills the leader and a follower in turn."""
     store = world.store
     for kills_leader in itertools.cycle([True, False]):
-        if world.done.wait(UPTIME):
+        if world.done.wait(UPTIME if kills_leader else LONG_UPTIME):
             return
         store.check_running()
         world.plane.check_running()
@@ -120,7 +123,8 @@ def run_scenarios(world):
 
 
 def check_metrics(world, initializations):
-    assert world.cached.metric("apiserver_watch_cache_initializations_total") == initializations, "a cache was refilled"
+    now = world.cached.metric("apiserver_watch_cache_initializations_total")
+    assert now == initializations, f"caches were refilled: {[series for series in now if series not in initializations]}"
     reads = "apiserver_watch_cache_consistent_read_total"
     served, checked = world.total(reads, success="true"), world.total(CHECKS, status="success")
     assert served > 0, "the API server does not trust the store's progress notifications"
