@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::block::{Block, compare, row_bytes};
 use crate::error::Result;
 use crate::index::Index;
-use crate::key_check;
 use crate::layout::Run;
 use crate::table::{Access, Table};
 
@@ -26,7 +25,7 @@ pub(crate) struct Walk {
     pub(crate) access: Access,
     /// Tables whose rows are all before this time are skipped.
     pub(crate) since: u64,
-    /// Whether each block gets a [check of its keys](key_check::order).
+    /// Whether each block gets a [check of its keys](Table::check_order).
     pub(crate) checks_keys: bool,
 }
 
@@ -61,7 +60,7 @@ impl Walk {
     fn block(self, table: &Table, index: &Index, number: usize) -> Result<Block> {
         let block = table.block(index, number, self.access)?;
         if self.checks_keys {
-            key_check::order(table, index, number, &block)?;
+            table.check_order(index, number, &block)?;
         }
         Ok(block)
     }

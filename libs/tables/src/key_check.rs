@@ -7,29 +7,30 @@
 use bytes::Bytes;
 
 use crate::block::{Block, compare};
-use crate::error::Result;
 use crate::filter::Fingerprint;
 use crate::index::Index;
-use crate::table::Table;
 
-/// Fails unless a search leads each key of this block to its row.
-pub(crate) fn order(table: &Table, index: &Index, number: usize, block: &Block) -> Result<()> {
+/// What is wrong with a table.
+type Problem = &'static str;
+
+/// Fails unless a search leads each key of this block to its row. `ends` are the table's first and last key.
+pub(crate) fn order(ends: [&[u8]; 2], index: &Index, number: usize, block: &Block) -> Result<(), Problem> {
     if !(0..block.rows()).map(|row| block.suffix(row)).is_sorted_by(|one, next| compare(one, next).is_lt()) {
-        return Err(table.damaged("its keys are out of order"));
+        return Err("its keys are out of order");
     }
     let [first, last] = [0, block.rows() - 1].map(|row| [block.prefix(), block.suffix(row)].concat());
-    if number == 0 && first != table.first || number + 1 == index.blocks() && last != table.last {
-        return Err(table.damaged("its first or last key differs from the manifest"));
+    if number == 0 && first != ends[0] || number + 1 == index.blocks() && last != ends[1] {
+        return Err("its first or last key differs from the manifest");
     }
     // A binary search is monotonic, so this also covers the keys between them, and the order of the blocks.
     if index.find(&first) != number || index.find(&last) != number {
-        return Err(table.damaged("its index misses a key"));
+        return Err("its index misses a key");
     }
     Ok(())
 }
 
 /// Fails unless each key of this block passes the filter with these pages, if there are any.
-pub(crate) fn filter(table: &Table, pages: &[Bytes], block: &Block) -> Result<()> {
+pub(crate) fn filter(pages: &[Bytes], block: &Block) -> Result<(), Problem> {
     let mut key = block.prefix().to_vec();
     let passes = |row| {
         key.truncate(block.prefix().len());
@@ -37,9 +38,5 @@ pub(crate) fn filter(table: &Table, pages: &[Bytes], block: &Block) -> Result<()
         let key = Fingerprint::of(&key);
         key.is_in(&pages[key.page(pages.len())])
     };
-    if pages.is_empty() || (0..block.rows()).all(passes) {
-        Ok(())
-    } else {
-        Err(table.damaged("its filter misses a key"))
-    }
+    if pages.is_empty() || (0..block.rows()).all(passes) { Ok(()) } else { Err("its filter misses a key") }
 }

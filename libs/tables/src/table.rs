@@ -165,10 +165,16 @@ impl Table {
         let pages = pages.collect::<Result<Vec<_>>>()?;
         for number in 0..index.blocks() {
             let block = Block::new(check(index.frame(number), Block::is_valid)?);
-            key_check::order(self, &index, number, &block)?;
-            key_check::filter(self, &pages, &block)?;
+            self.check_order(&index, number, &block)?;
+            key_check::filter(&pages, &block).map_err(|problem| self.damaged(problem))?;
         }
         Ok(())
+    }
+
+    /// Checks the [order](key_check::order) of the keys in one of its blocks.
+    pub(crate) fn check_order(&self, index: &Index, number: usize, block: &Block) -> Result<()> {
+        key_check::order([&self.first, &self.last], index, number, block)
+            .map_err(|problem| self.damaged(problem))
     }
 
     /// Frees its file, and its part of the cache.
