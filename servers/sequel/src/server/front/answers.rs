@@ -90,6 +90,16 @@ pub(super) fn refusal(answer: Answer) -> Message {
     }
 }
 
+/// The error for statements whose barrier has failed. They have not run, whatever becomes of the barrier.
+pub(super) fn failed_barrier(answer: Answer) -> Message {
+    refusal(Answer::NotOrdered(match answer {
+        Answer::Unknown(reason) | Answer::NotOrdered(reason) => {
+            format!("the barrier of sequel.reads = 'sync' failed: {reason}")
+        }
+        Answer::ResultLost | Answer::Reply(_) => "the database has restarted".to_owned(),
+    }))
+}
+
 /// Whether these frames contain only notices.
 pub(super) fn is_notices(frames: &[u8]) -> bool {
     let mut frames = BytesMut::from(frames);

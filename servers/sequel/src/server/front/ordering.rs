@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::answers::{self, is_notices, put_result, refusal};
+use super::answers::{self, failed_barrier, is_notices, put_result, refusal};
 use super::effects::{check_request, isolation};
 use super::group::{Group, Item, done, query};
 use super::handover::Handover;
@@ -270,7 +270,7 @@ impl Session {
                     (group.is_synced, group.hides_write) = (true, None);
                     self.begin(group);
                 }
-                other => self.fail(&group, &refusal(other).bytes()),
+                other => self.fail(&group, &failed_barrier(other).bytes()),
             },
             other => self.state = other,
         }

@@ -236,13 +236,18 @@ fn an_error_ends_the_messages_up_to_the_sync() {
     assert_eq!(conversation.client_got(), "12EZ");
 }
 
-#[test]
-fn synced_reads_wait_for_a_barrier() {
+fn with_synced_reads() -> Conversation {
     let mut conversation = Conversation::new();
     conversation.query("SET sequel.reads = 'sync'");
     conversation.database("C", Some(b'I'));
     conversation.client_got();
     conversation.database_got();
+    conversation
+}
+
+#[test]
+fn synced_reads_wait_for_a_barrier() {
+    let mut conversation = with_synced_reads();
     conversation.query("SELECT 1");
     let barrier = conversation.0.take_order().expect("a request");
     assert!(barrier.is_barrier());
@@ -253,6 +258,19 @@ fn synced_reads_wait_for_a_barrier() {
     // Tables have to exist when a statement is prepared.
     conversation.batch(|out| frontend::parse("s", "SELECT a FROM t", [], out).expect("a parse"));
     assert!(conversation.0.take_order().is_some_and(|request| request.is_barrier()));
+}
+
+#[test]
+fn a_failed_barrier_is_not_reported_as_a_write_in_doubt() {
+    let reason = || "no connection".to_owned();
+    for answer in [Answer::NotOrdered(reason()), Answer::Unknown(reason()), Answer::ResultLost] {
+        let mut conversation = with_synced_reads();
+        conversation.query("SELECT 1");
+        conversation.0.on_answer(answer.clone());
+        let error = frames(&mut conversation.0.to_client).remove(0);
+        assert_eq!(wire::error_field(error.body(), b'C'), Some("57P03"), "{answer:?}");
+        assert_eq!(conversation.database_got(), "");
+    }
 }
 
 #[test]
