@@ -265,6 +265,8 @@ impl Session {
                 other => self.fail(&group, &refusal(other).bytes()),
             },
             State::Syncing(mut group) => match answer {
+                // It was cancelled, or has timed out behind a turn.
+                Answer::Reply(reply) if reply.failed => self.fail(&group, &reply.frames.concat()),
                 // The definitions may have changed before the barrier.
                 Answer::Reply(_) => {
                     (group.is_synced, group.hides_write) = (true, None);

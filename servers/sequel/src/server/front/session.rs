@@ -293,7 +293,7 @@ impl Session {
         self.expect_locks(&group);
         if self.open.is_open() {
             self.step(group);
-        } else if must_sync && self.may_step(&group) {
+        } else if must_sync && self.may_step(&group) && !self.skips_or_takes_turn(&group) {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
         } else if outside && self.may_step(&group) {

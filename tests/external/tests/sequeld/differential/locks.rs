@@ -96,6 +96,24 @@ fn a_worker_keeps_its_job_while_it_pauses_until_a_write_waits() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_synced_read_that_gives_up_behind_a_turn_returns_no_rows() -> Result<()> {
+    let servers = Servers::start(1, Kind::Postgres)?;
+    let mut reader = create_schema([servers.port(0); 2])?;
+    let mut holder = connect(servers.port(0))?;
+    holder.lines("BEGIN; SELECT id FROM job FOR UPDATE")?;
+    assert_eq!(reader.lines("SELECT id FROM job FOR UPDATE SKIP LOCKED")?, ["SELECT 0"]);
+    for (setting, code) in [("lock_timeout = 50", "55P03"), ("statement_timeout = '1s'", "57014")] {
+        reader.lines(&format!("SET lock_timeout = 0; SET {setting}"))?;
+        let outcome = reader.query("TABLE job")?;
+        assert_eq!((outcome.code(), outcome.lines.len()), (Some(code), 0), "{setting}");
+    }
+    holder.lines("DELETE FROM job; COMMIT")?;
+    reader.lines("SET statement_timeout = 0")?;
+    assert_eq!(reader.lines("TABLE job")?, ["SELECT 0"]);
+    Ok(())
+}
+
 fn compare(binaries: &Path) -> Result<()> {
     let servers = Servers::start_from(2, binaries)?;
     let reference = Postgres::start_from(binaries.to_owned(), &["fsync=off"])?;

@@ -4,7 +4,7 @@ use super::exchange::{Exchange, Role};
 use super::{Block, Class, Stage, Steps};
 use crate::core::locks::Lock;
 use crate::core::turn::TurnPurpose;
-use crate::server::front::group::End;
+use crate::server::front::group::{End, Group};
 use crate::server::front::session::{Session, State};
 use crate::server::front::turns::Command;
 use crate::sql::tag_without_rows;
@@ -120,5 +120,16 @@ impl Session {
         Message { severity: "NOTICE", ..Message::error("00000", text) }.put(&mut self.to_client);
         command_complete(&mut self.to_client, tag);
         steps.units.pop_front();
+    }
+
+    /// Whether a group is one statement that can skip all rows. It needs no barrier, since it reads rows only within its turn.
+    pub(in crate::server::front) fn skips_or_takes_turn(&self, group: &Group) -> bool {
+        let [bound] = &group.executed[..] else { return false };
+        self.locks.is_enabled
+            && self.locks.expected.skips
+            && group.end == End::Ready
+            && !group.read_only(self.settings.read_only)
+            && matches!(bound.statement.class(), Class::Lock | Class::Write)
+            && tag_without_rows(&bound.statement.executed_tokens()).is_some()
     }
 }
