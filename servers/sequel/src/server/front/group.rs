@@ -1,6 +1,7 @@
 //! Messages of a client that are handled together: a `Query`, or the messages of the extended protocol up to
 //! a `Sync` or a `Flush`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -8,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use super::answers::{interactive_write, rolled_back};
 use super::effects::Route;
 use super::handover::Handover;
-use super::statements::{Bound, PendingParse, Prepared, Statements};
-use crate::sql::{Dialect, Kind};
+use super::statements::{Bound, Edit, Prepared, Statements};
+use crate::sql::{Dialect, Kind, begins_with};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
 /// The response to one client message.
@@ -30,6 +31,14 @@ pub(super) enum End {
     Flush,
 }
 
+/// An edit whose message is not answered yet, with the indexes of that in its group.
+#[derive(Clone, Debug)]
+pub(super) struct PendingEdit {
+    pub(super) frame: usize,
+    item: usize,
+    pub(super) edit: Edit,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     /// The frames to send if the group goes to the database.
@@ -41,12 +50,15 @@ pub(super) struct Group {
     pub(super) end: End,
     /// Whether the group is a `Query`.
     pub(super) simple: bool,
-    /// The statements that the database prepares when it receives the group.
-    pub(super) pending_parses: Vec<PendingParse>,
+    pub(super) edits: VecDeque<PendingEdit>,
     /// Whether the client requests a statement description, which only the database can provide.
     needs_description: bool,
-    /// Why the log cannot execute its portals.
-    portal_error: Option<Message>,
+    /// Whether such a request follows a definition, on which the description may depend.
+    describes_after_definition: bool,
+    /// The descriptions that are still missing from the items, each with the index of its item.
+    pub(super) missing_descriptions: VecDeque<(usize, Arc<Prepared>)>,
+    /// Why the log cannot execute its messages.
+    obstacle: Option<Message>,
     /// The indexes of the frames that execute an unknown portal, and of those that execute one again.
     pub(super) unknown_portals: Vec<usize>,
     pub(super) resumed_portals: Vec<usize>,
@@ -87,9 +99,11 @@ impl Group {
             executed: Vec::new(),
             end,
             simple,
-            pending_parses: Vec::new(),
+            edits: VecDeque::new(),
             needs_description: false,
-            portal_error: None,
+            describes_after_definition: false,
+            missing_descriptions: VecDeque::new(),
+            obstacle: None,
             unknown_portals: Vec::new(),
             resumed_portals: Vec::new(),
             naming: None,
@@ -131,30 +145,36 @@ impl Group {
     /// Messages of the extended protocol, the last of which is a `Sync` or a `Flush`.
     pub(super) fn extended(messages: Vec<Frame>, statements: &mut Statements) -> Result<Self, WireError> {
         let mut group = Self::new(false, End::Flush);
+        group.read(messages, statements).inspect_err(|_| group.undo_edits(statements))?;
+        Ok(group)
+    }
+
+    fn read(&mut self, messages: Vec<Frame>, statements: &mut Statements) -> Result<(), WireError> {
         let mut described: Option<String> = None;
+        let mut has_definition = false;
         for message in messages {
             let mut body = Body(message.body());
             match message.tag() {
                 b'P' => {
-                    statements.parse(message.body())?;
-                    group.items.push(Item::Frames(complete(b'1')));
-                    // The rewritten statement may have a different text.
-                    group.ensure_prepared(body.text()?, statements, false);
+                    self.check_duplicate(body.text()?, statements);
+                    let (parse, edit) = statements.parse(message.body())?;
+                    self.push_edit(edit);
+                    self.items.push(Item::Frames(complete(b'1')));
+                    self.frames.push(parse);
                     continue;
                 }
                 b'B' => {
                     let _portal = body.text()?;
                     let name = body.text()?;
-                    group.ensure_prepared(name, statements, true);
-                    group.last_bound = statements.named(name);
+                    self.ensure_prepared(name, statements);
+                    self.last_bound = statements.named(name);
                     statements.bind(&message)?;
-                    group.items.push(Item::Frames(complete(b'2')));
+                    self.items.push(Item::Frames(complete(b'2')));
                 }
                 b'D' => match (body.byte()?, body.text()?) {
                     (b'S', name) => {
-                        group.ensure_prepared(name, statements, true);
-                        group.described.push(statements.named(name));
-                        group.needs_description = true;
+                        self.push_description(name, statements);
+                        self.describes_after_definition |= has_definition;
                     }
                     (_, portal) => described = Some(portal.to_owned()),
                 },
@@ -162,42 +182,109 @@ impl Group {
                     let portal = body.text()?;
                     if let Some((bound, was_executed)) = statements.execute(portal) {
                         let describe = described.take().is_some_and(|described| described == portal);
-                        group.executed.push(Bound { describe, ..bound.clone() });
-                        group.items.push(Item::Result);
+                        let bound = Bound { describe, ..bound.clone() };
+                        has_definition |= bound.statement.kind == Kind::Write
+                            && !begins_with(
+                                &bound.statement.sql,
+                                &["delete", "insert", "merge", "update", "with"],
+                            );
+                        if bound.statement.deallocates_all() {
+                            statements.close_all().into_iter().for_each(|edit| self.push_edit(edit));
+                        }
+                        self.executed.push(bound);
+                        self.items.push(Item::Result);
                         // The log executes a portal to completion, so only the database can resume one.
                         if was_executed {
-                            group.resumed_portals.push(group.frames.len());
+                            self.resumed_portals.push(self.frames.len());
                             let error = Message::error(
                                 "0A000",
                                 "a batch that writes cannot resume a suspended portal; nothing was executed",
                             );
-                            group.portal_error = Some(error.hint("Execute each portal once."));
+                            self.obstacle = Some(error.hint("Execute each portal once."));
                         }
                     } else {
-                        group.unknown_portals.push(group.frames.len());
-                        group.portal_error = Some(Message::error(
+                        self.unknown_portals.push(self.frames.len());
+                        self.obstacle = Some(Message::error(
                             "34000",
                             format!("portal {portal:?} does not exist, or its statement does not"),
                         ));
                     }
                 }
                 b'C' => {
-                    statements.close(message.body())?;
-                    group.items.push(Item::Frames(complete(b'3')));
+                    if let Some(edit) = statements.close(message.body())? {
+                        self.push_edit(edit);
+                    }
+                    self.items.push(Item::Frames(complete(b'3')));
                 }
-                b'S' => group.end = End::Ready,
+                b'S' => self.end = End::Ready,
                 _ => {}
             }
-            group.frames.push(message);
+            self.frames.push(message);
         }
-        Ok(group)
+        Ok(())
     }
 
-    fn ensure_prepared(&mut self, statement: &str, statements: &mut Statements, is_injected: bool) {
-        if let Some(parse) = statements.ensure_prepared(statement) {
+    /// Records the edit of the next message.
+    fn push_edit(&mut self, edit: Edit) {
+        self.edits.push_back(PendingEdit { frame: self.frames.len(), item: self.items.len(), edit });
+    }
+
+    fn ensure_prepared(&mut self, name: &str, statements: &mut Statements) {
+        if let Some((parse, edit)) = statements.ensure_prepared(name) {
+            self.push_edit(edit);
             self.frames.push(parse);
-            self.pending_parses.push(PendingParse { name: statement.to_owned(), is_injected });
         }
+    }
+
+    fn push_description(&mut self, name: &str, statements: &mut Statements) {
+        self.ensure_prepared(name, statements);
+        let statement = statements.named(name);
+        if let Some(statement) = &statement {
+            self.missing_descriptions.push_back((self.items.len(), Arc::clone(statement)));
+        } else {
+            self.obstacle =
+                Some(Message::error("26000", format!("prepared statement {name:?} does not exist")));
+        }
+        self.items.push(Item::Frames(Bytes::new()));
+        self.described.push(statement);
+        self.needs_description = true;
+    }
+
+    /// Adds a response of the database to the first missing description: its parameters, and then its columns.
+    pub(super) fn on_description(&mut self, message: &Frame) {
+        let Some((item, statement)) = self.missing_descriptions.front() else { return };
+        if let Item::Frames(frames) = &mut self.items[*item] {
+            *frames = [&frames[..], &message.bytes()[..]].concat().into();
+        }
+        if message.tag() != b'n' {
+            statement.on_description(message);
+        }
+        if message.tag() != b't' {
+            self.missing_descriptions.pop_front();
+        }
+    }
+
+    /// Makes the database reject a `Parse` whose name is taken.
+    fn check_duplicate(&mut self, name: &str, statements: &mut Statements) {
+        if !name.is_empty() && statements.named(name).is_some() {
+            self.ensure_prepared(name, statements);
+            self.obstacle =
+                Some(Message::error("42P05", format!("prepared statement {name:?} already exists")));
+        }
+    }
+
+    /// Undoes the edits of the messages that are not answered.
+    pub(super) fn undo_edits(&self, statements: &mut Statements) {
+        self.edits.iter().rev().for_each(|pending| statements.undo(&pending.edit));
+    }
+
+    /// Removes the first items, which the client has received.
+    pub(super) fn acknowledge(&mut self, items: usize) {
+        self.items.drain(..items);
+        self.edits.retain(|pending| pending.item >= items);
+        self.edits.iter_mut().for_each(|pending| pending.item -= items);
+        self.missing_descriptions.retain(|(item, _)| *item >= items);
+        self.missing_descriptions.iter_mut().for_each(|(item, _)| *item -= items);
     }
 
     /// How many transactions it begins and does not end.
@@ -216,10 +303,16 @@ impl Group {
         self.open() == 0 && !self.needs_description && writes && !self.copies() && !self.copies_in()
     }
 
+    /// Whether the log could not complete it, if the database reported a write.
+    pub(super) fn cannot_fall_back(&self) -> bool {
+        let may_write = |Bound { statement, .. }: &Bound| statement.kind == Kind::Write || statement.may_set;
+        self.describes_after_definition || self.obstacle.is_some() && self.executed.iter().any(may_write)
+    }
+
     /// The error, if it cannot be one atomic request.
     pub(super) fn not_one_transaction(&self) -> Option<Message> {
-        if self.portal_error.is_some() {
-            return self.portal_error.clone();
+        if self.obstacle.is_some() {
+            return self.obstacle.clone();
         }
         let (mut has_work, mut has_committed, mut is_open) = (false, false, false);
         for Bound { statement, .. } in &self.executed {
@@ -292,14 +385,12 @@ impl Group {
         self.frames.iter().filter(|frame| matches!(frame.tag(), b'P' | b'B' | b'D' | b'E' | b'C')).count()
     }
 
-    /// The remainder of the group from statement `first` on. The client may already have that statement's
-    /// description and some of its notices.
+    /// The remainder of the group from statement `first` on. The client has the first `sent` items, and may have
+    /// that statement's description and some of its notices.
     ///
     /// The database has rolled back the earlier statements, so their settings are reapplied.
-    pub(super) fn from(mut self, first: usize, described: bool, notices: usize) -> Self {
-        let results = self.items.iter().enumerate().filter(|(_, item)| **item == Item::Result);
-        let at = results.map(|(at, _)| at).nth(first).unwrap_or(self.items.len());
-        self.items.drain(..at);
+    pub(super) fn from(mut self, first: usize, sent: usize, described: bool, notices: usize) -> Self {
+        self.acknowledge(sent.min(self.items.len()));
         let rest = self.executed.split_off(first);
         self.executed.retain(|bound| matches!(bound.statement.kind, Kind::Setting | Kind::Session));
         self.repeated = self.executed.len();

@@ -7,7 +7,7 @@ use bytes::BufMut;
 
 use super::answers::{self, failed_barrier, is_notices, put_result, refusal};
 use super::effects::{check_request, isolation};
-use super::group::{Group, Item, done, query};
+use super::group::{Group, Item, PendingEdit, done, query};
 use super::handover::Handover;
 use super::resets;
 use super::rights::Action;
@@ -27,6 +27,16 @@ use crate::wire::{Message, empty, frontend};
 const MAX_NAME: usize = 200;
 
 impl Session {
+    /// Keeps the database's prepared statements a subset of the client's, when a group goes to the log instead.
+    pub(super) fn bypass_database(&mut self, group: &mut Group) {
+        for PendingEdit { edit, .. } in &mut group.edits {
+            if self.statements.bypass_database(edit) {
+                frontend::close(&mut self.to_database, b'S', &edit.name);
+                self.unsynced = true;
+            }
+        }
+    }
+
     /// Submits a group to the log, once everything that it needs is known.
     pub(super) fn prepare(&mut self, mut group: Group) {
         if self.unsynced {
@@ -41,6 +51,15 @@ impl Session {
         // Reject an oversized text before analysing it.
         if let Err(refusal) = check_size(group.executed.iter().map(|bound| bound.statement.sql.len()).sum()) {
             return self.fail(&group, &refusal.bytes());
+        }
+        if !group.missing_descriptions.is_empty() {
+            for (_, statement) in &group.missing_descriptions {
+                statement.put_description_request(&mut self.to_database);
+            }
+            empty(&mut self.to_database, b'S');
+            self.statements.mark_unnamed_unprepared();
+            self.state = State::Querying(group, None);
+            return;
         }
         if let Some(catalog) = self.catalog.clone() {
             let needs_catalog = |bound: &Bound| {
@@ -253,9 +272,9 @@ impl Session {
                 );
                 self.fail(&group, &error.hint("Choose names that are unique among all logins.").bytes());
             }
-            State::Ordered(group) => match answer {
+            State::Ordered(mut group) => match answer {
                 Answer::Reply(reply) => {
-                    self.put_reply(&group, &reply);
+                    self.put_reply(&mut group, &reply);
                     if reply.failed {
                         self.fail(&group, &[]);
                     } else {
@@ -279,13 +298,13 @@ impl Session {
     }
 
     /// Forwards the results of statements, and the final error if there is one.
-    fn put_reply(&mut self, group: &Group, reply: &Reply) {
+    fn put_reply(&mut self, group: &mut Group, reply: &Reply) {
         let (results, error) = match reply.frames.split_last() {
             Some((error, results)) if reply.failed => (results, Some(error)),
             _ => (&reply.frames[..], None),
         };
         let mut results = results.iter().enumerate().skip(group.repeated);
-        let mut notices = group.notices;
+        let (mut notices, mut sent) = (group.notices, 0);
         for item in &group.items {
             match item {
                 // A deferred constraint fails after the last statement.
@@ -299,7 +318,9 @@ impl Session {
                     None => break,
                 },
             }
+            sent += 1;
         }
+        group.acknowledge(sent);
         // Warnings about the whole request come after its statements.
         results
             .map(|(_, frames)| frames)

@@ -6,6 +6,7 @@ use super::answers::{interactive_write, repetition_failed, rolled_back, rows_bef
 use super::group::{End, Group};
 use super::rights::Action;
 use super::session::{Session, State};
+use super::statements::EditKind;
 use crate::sql::Dialect;
 use crate::wire::{Frame, Message, empty, error_field, parameter_status};
 
@@ -16,14 +17,16 @@ const READ_ONLY: &str = "25006";
 #[derive(Debug)]
 pub(super) struct Relay {
     group: Group,
-    /// The number of outstanding responses, if no `ReadyForQuery` follows.
+    /// The number of messages to answer, if no `ReadyForQuery` follows.
     awaited: usize,
     /// Whether it can go into the log if the database refuses it.
     orderable: bool,
     /// Whether the client requested read-only mode.
     read_only: bool,
-    /// `Parse` messages that are answered.
-    parsed: usize,
+    /// The number of messages that are answered.
+    answered: usize,
+    /// The number of the group's items that the client has received.
+    sent: usize,
     /// Statements whose parameters are described, and whether the columns of the last one come next.
     descriptions: usize,
     awaits_columns: bool,
@@ -47,7 +50,8 @@ impl Relay {
             orderable: outside && !read_only && !group.begins() && !group.copies() && !group.copies_in(),
             read_only,
             group,
-            parsed: 0,
+            answered: 0,
+            sent: 0,
             descriptions: 0,
             awaits_columns: false,
             done: 0,
@@ -63,6 +67,16 @@ impl Relay {
         code == Some(READ_ONLY) && self.orderable && !self.rows && self.done < self.group.executed.len()
     }
 
+    /// Records that the database has answered a message. Returns whether that was sequeld's own.
+    fn confirm(&mut self) -> bool {
+        let mut is_own = false;
+        while let Some(pending) = self.group.edits.pop_front_if(|pending| pending.frame == self.answered) {
+            is_own |= pending.edit.kind == EditKind::Injection;
+        }
+        self.answered += 1;
+        is_own
+    }
+
     /// Records that this message is forwarded to the client.
     fn pass(&mut self, message: &Frame) {
         let tag = message.tag();
@@ -73,8 +87,9 @@ impl Relay {
         {
             statement.on_description(message);
         }
+        self.sent += usize::from(matches!(tag, b'1' | b'2' | b'3' | b't' | b'C' | b'I' | b's'));
         match tag {
-            b'T' | b'n' => self.described = true,
+            b'T' | b'n' => self.described |= !follows_parameters,
             b'D' => self.rows = true,
             b'N' => self.notices += 1,
             b'C' | b'I' | b's' => {
@@ -170,13 +185,17 @@ impl Session {
         }
     }
 
-    /// Handles the settings that a write has to carry. If the client has cancelled the query for them,
-    /// nothing is written.
-    fn on_settings(&mut self, group: Group, error: Option<Frame>, message: &Frame) {
+    /// Handles the settings and the descriptions that a write needs. If the client has cancelled the query for
+    /// them, nothing is written.
+    fn on_settings(&mut self, mut group: Group, error: Option<Frame>, message: &Frame) {
         let error = match message.tag() {
             b'E' => Some(message.clone()),
             b'D' => {
                 self.settings.answer(message);
+                error
+            }
+            b't' | b'T' | b'n' => {
+                group.on_description(message);
                 error
             }
             b'Z' => {
@@ -195,8 +214,9 @@ impl Session {
         let mut is_last = false;
         match message.tag() {
             b'Z' if relay.writes => {
-                let Relay { group, done, described, notices, .. } = relay;
-                self.prepare(group.from(done, described, notices));
+                let Relay { mut group, done, sent, described, notices, .. } = relay;
+                self.bypass_database(&mut group);
+                self.prepare(group.from(done, sent, described, notices));
                 return;
             }
             b'Z' => {
@@ -205,9 +225,6 @@ impl Session {
             }
             _ if relay.writes => {}
             b'E' => {
-                // The database does not know the statements that it has not reached.
-                let unknown = relay.group.pending_parses.get(relay.parsed..).unwrap_or_default();
-                self.statements.mark_unprepared(unknown);
                 let code = error_field(message.body(), b'C');
                 if relay.can_be_ordered(code) {
                     relay.writes = true;
@@ -220,6 +237,7 @@ impl Session {
                         Some(error) => error.put(&mut self.to_client),
                         None => self.to_client.put_slice(message.bytes()),
                     }
+                    relay.group.undo_edits(&mut self.statements);
                     self.statements.not_executed(relay.group.executed.get(relay.done..).unwrap_or_default());
                     self.on_error();
                     self.skipping = !relay.group.simple;
@@ -227,22 +245,14 @@ impl Session {
                 }
             }
             tag => {
-                let is_own = tag == b'1'
-                    && relay
-                        .group
-                        .pending_parses
-                        .get(relay.parsed)
-                        .is_some_and(|pending_parses| pending_parses.is_injected);
-                relay.parsed += usize::from(tag == b'1');
+                let is_final = matches!(tag, b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's');
+                let is_own = is_final && relay.confirm();
+                is_last = is_final && relay.answered >= relay.awaited;
                 if !is_own {
                     self.to_client.put_slice(message.bytes());
                     relay.pass(message);
                 }
             }
-        }
-        if matches!(message.tag(), b'1' | b'2' | b'3' | b'T' | b'n' | b'C' | b'I' | b's') {
-            relay.awaited = relay.awaited.saturating_sub(1);
-            is_last |= relay.awaited == 0;
         }
         if relay.group.end == End::Flush && is_last && !relay.writes {
             return;

@@ -299,28 +299,22 @@ impl Session {
         } else if outside && self.may_step(&group) {
             self.step(group);
         } else if let Some(message) = group.refusal().filter(|_| outside) {
-            let error = message.bytes();
-            self.statements.mark_unprepared(&group.pending_parses);
-            self.fail(&group, &error);
+            self.fail(&group, &message.bytes());
         } else if self.has_flushed_write && group.rolls_back() {
-            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(
                 &group,
                 &Message::error("0A000", "ROLLBACK cannot undo a write whose result was fetched").bytes(),
             );
         } else if outside && group.is_orderable() && !group.read_only(self.settings.read_only) {
-            self.statements.mark_unprepared(&group.pending_parses);
+            self.bypass_database(&mut group);
             self.prepare(group);
         } else if !self.skipping
             && let Some(denial) = self.denial(Action::Relay(&group)).or_else(|| self.locks.relay_refusal())
         {
-            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(&group, &denial.bytes());
         } else if !self.skipping && group.executed.iter().any(|bound| bound.statement.bypasses_read_only) {
-            self.statements.mark_unprepared(&group.pending_parses);
             self.fail(&group, &interactive_write().bytes());
         } else if group.hides_write == Some(true) {
-            self.statements.mark_unprepared(&group.pending_parses);
             let error = self.denial(Action::Order).unwrap_or_else(hidden_write);
             self.fail(&group, &error.bytes());
         } else if must_sync && group.depends_on_state() {
@@ -342,7 +336,11 @@ impl Session {
 
     /// Sends a group to the local database.
     pub(super) fn relay(&mut self, group: Group) {
-        group.executed.iter().for_each(|bound| self.changes(bound));
+        if self.skipping {
+            self.not_executed(&group);
+        } else {
+            group.executed.iter().for_each(|bound| self.changes(bound));
+        }
         for frame in &group.frames {
             self.to_database.put_slice(frame.bytes());
         }
@@ -373,19 +371,25 @@ impl Session {
             self.read_only = Some(mode.read_only);
         }
         self.statements.read_only = self.read_only.unwrap_or(self.settings.read_only);
-        if is_setting && matches!(bound.statement.tag().as_str(), "DISCARD ALL" | "DEALLOCATE ALL") {
-            self.statements.forget();
+        if bound.statement.deallocates_all() {
+            self.statements.forget(bound);
         }
     }
 
     /// Ends a group with an error.
     pub(super) fn fail(&mut self, group: &Group, error: &[u8]) {
         self.to_client.put_slice(error);
-        self.statements.not_executed(&group.executed);
-        self.statements.not_executed(&group.after);
+        self.not_executed(group);
         self.on_error();
         self.discarding = group.end == End::Flush;
         self.finish(group.end);
+    }
+
+    /// Undoes what a group has done to the prepared statements when it was read.
+    fn not_executed(&mut self, group: &Group) {
+        group.undo_edits(&mut self.statements);
+        self.statements.not_executed(&group.executed);
+        self.statements.not_executed(&group.after);
     }
 
     /// Handles an error sent to the client, which in PostgreSQL rolls back everything since the last `Sync`.

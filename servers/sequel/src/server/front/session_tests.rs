@@ -274,6 +274,22 @@ fn a_failed_barrier_is_not_reported_as_a_write_in_doubt() {
 }
 
 #[test]
+fn a_statement_is_prepared_again_after_a_failed_barrier() {
+    let mut conversation = with_synced_reads();
+    // Only the log sees this statement, so the database gets it when it is described.
+    conversation.batch(|out| run("u", "DELETE FROM t WHERE a = $1", out));
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    let failure = Answer::NotOrdered("no connection".to_owned());
+    for (answer, sent) in [(failure, ""), (Answer::Reply(Reply::default()), "PDS")] {
+        conversation.batch(|out| frontend::describe(b'S', "u", out).expect("a describe"));
+        assert!(conversation.0.take_order().is_some_and(|request| request.is_barrier()));
+        conversation.0.on_answer(answer);
+        assert_eq!(conversation.database_got(), sent);
+    }
+}
+
+#[test]
 fn writes_carry_the_settings_of_their_session() {
     let mut session = Session::new(Dialect::Postgres);
     let mut query = BytesMut::new();

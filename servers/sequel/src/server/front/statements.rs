@@ -74,12 +74,21 @@ pub(super) struct Bound {
     pub(super) describe: bool,
 }
 
-/// A `Parse` in flight to the database.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct PendingParse {
+/// A change to a prepared statement. It is made when its message is read, and undone if that is not executed.
+#[derive(Clone, Debug)]
+pub(super) struct Edit {
     pub(super) name: String,
-    /// Whether it is injected, so that the client expects no response.
-    pub(super) is_injected: bool,
+    pub(super) kind: EditKind,
+    /// The earlier entry of that name.
+    before: Option<(Arc<Prepared>, bool)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum EditKind {
+    Parse,
+    /// A `Parse` of sequeld's own, to which the client expects no response.
+    Injection,
+    Close,
 }
 
 /// The statements and portals of a client, by name.
@@ -221,9 +230,23 @@ impl Prepared {
         match first.as_str() {
             "START" => "START TRANSACTION".to_owned(),
             "END" => "COMMIT".to_owned(),
-            "DISCARD" | "DEALLOCATE" if tokens.is(1, "all") => format!("{first} ALL"),
+            "DISCARD" | "DEALLOCATE" if tokens.is(1 + usize::from(tokens.is(1, "prepare")), "all") => {
+                format!("{first} ALL")
+            }
             _ => first,
         }
+    }
+
+    /// Asks the database to describe it, as the unnamed statement.
+    pub(super) fn put_description_request(&self, out: &mut BytesMut) {
+        frontend::parse(out, "", &self.sql, &self.types);
+        frontend::describe(out, b'S', "");
+    }
+
+    /// Whether it closes all prepared statements.
+    pub(super) fn deallocates_all(&self) -> bool {
+        matches!(self.kind, Kind::Setting | Kind::Session)
+            && matches!(self.tag().as_str(), "DISCARD ALL" | "DEALLOCATE ALL")
     }
 }
 
@@ -272,12 +295,13 @@ impl Statements {
         statements.into_iter().map(bound).collect()
     }
 
-    /// A `Parse`.
-    pub(super) fn parse(&mut self, body: &[u8]) -> Result<(), WireError> {
+    /// A `Parse`. Returns the one for the database, whose text may be rewritten.
+    pub(super) fn parse(&mut self, body: &[u8]) -> Result<(Frame, Edit), WireError> {
         let parse = Parse::read(body)?;
         let prepared = self.define(parse.statement, parse.sql, parse.types);
-        self.prepared.insert(parse.statement.to_owned(), (Arc::new(prepared), false));
-        Ok(())
+        let (name, message) = (parse.statement.to_owned(), prepared.parse.clone());
+        let before = self.prepared.insert(name.clone(), (Arc::new(prepared), true));
+        Ok((message, Edit { name, kind: EditKind::Parse, before }))
     }
 
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
@@ -370,13 +394,20 @@ impl Statements {
     }
 
     /// A `Close`.
-    pub(super) fn close(&mut self, body: &[u8]) -> Result<(), WireError> {
+    pub(super) fn close(&mut self, body: &[u8]) -> Result<Option<Edit>, WireError> {
         let mut body = Body(body);
-        match (body.byte()?, body.text()?) {
-            (b'S', name) => drop(self.prepared.remove(name)),
-            (_, name) => drop(self.portals.remove(name)),
+        let (kind, name) = (body.byte()?, body.text()?);
+        if kind != b'S' {
+            self.portals.remove(name);
+            return Ok(None);
         }
-        Ok(())
+        Ok(Some(Edit { name: name.to_owned(), kind: EditKind::Close, before: self.prepared.remove(name) }))
+    }
+
+    /// Closes all named statements.
+    pub(super) fn close_all(&mut self) -> Vec<Edit> {
+        let named = self.prepared.extract_if(|name, _| !name.is_empty());
+        named.map(|(name, entry)| Edit { name, kind: EditKind::Close, before: Some(entry) }).collect()
     }
 
     /// An `Execute`. Returns the portal, and whether it was executed before.
@@ -387,18 +418,32 @@ impl Statements {
 
     /// The `Parse` to inject before the database can use a statement, if it is not prepared there yet. Marks
     /// it as prepared.
-    pub(super) fn ensure_prepared(&mut self, name: &str) -> Option<Frame> {
+    pub(super) fn ensure_prepared(&mut self, name: &str) -> Option<(Frame, Edit)> {
         let (prepared, known) = self.prepared.get_mut(name)?;
-        (!std::mem::replace(known, true)).then(|| prepared.parse.clone())
+        (!std::mem::replace(known, true)).then(|| {
+            let before = Some((Arc::clone(prepared), false));
+            (prepared.parse.clone(), Edit { name: name.to_owned(), kind: EditKind::Injection, before })
+        })
     }
 
-    /// Marks these statements as not prepared in the database after all.
-    pub(super) fn mark_unprepared(&mut self, pending_parses: &[PendingParse]) {
-        for PendingParse { name, .. } in pending_parses {
-            if let Some((_, known)) = self.prepared.get_mut(name) {
-                *known = false;
-            }
+    /// Undoes the last edit, since its message has failed or was skipped.
+    pub(super) fn undo(&mut self, Edit { name, before, .. }: &Edit) {
+        match before {
+            // Whether the database still has the earlier one depends on where the error occurred.
+            _ if name.is_empty() => self.mark_unnamed_unprepared(),
+            Some(entry) => drop(self.prepared.insert(name.clone(), entry.clone())),
+            None => drop(self.prepared.remove(name)),
         }
+    }
+
+    /// Keeps an edit whose message the database does not get. Returns whether the database has to close a
+    /// statement of that name instead, so that the name can be prepared there again.
+    pub(super) fn bypass_database(&mut self, edit: &mut Edit) -> bool {
+        if let Some((_, known)) = self.prepared.get_mut(&edit.name) {
+            *known = false;
+        }
+        let was_known = edit.before.as_mut().is_some_and(|(_, known)| std::mem::take(known));
+        was_known && !edit.name.is_empty()
     }
 
     /// Forgets what these statements prepare, since the database has not executed them.
@@ -415,9 +460,12 @@ impl Statements {
         }
     }
 
-    /// Marks all statements as lost in the database.
-    pub(super) fn forget(&mut self) {
-        self.prepared.clear();
+    /// Handles a statement that deallocates all others.
+    pub(super) fn forget(&mut self, statement: &Bound) {
+        // An `Execute` has closed them when it was read, and its batch may have prepared new ones.
+        if statement.bind.is_none() {
+            self.prepared.clear();
+        }
         self.portals.clear();
         self.templates.clear();
     }

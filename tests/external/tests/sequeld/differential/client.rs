@@ -78,11 +78,7 @@ impl Client {
         let mut out = BytesMut::new();
         if !self.prepared.contains(name) {
             statement_message(&mut out, b'C', name);
-            frame(&mut out, b'P', |out| {
-                put_text(out, name);
-                put_text(out, sql);
-                out.put_u16(0);
-            });
+            parse(&mut out, name, sql);
             statement_message(&mut out, b'D', name);
             empty(&mut out, b'S');
             let outcome = self.exchange(&out.split())?;
@@ -104,7 +100,7 @@ impl Client {
     pub(super) fn pipeline<'a>(&mut self, statements: impl Iterator<Item = &'a str>) -> Result<Outcome> {
         let (mut all, mut out) = (Outcome::default(), BytesMut::new());
         for sql in statements {
-            frame(&mut out, b'P', |out| out.put_slice(format!("\0{sql}\0\0\0").as_bytes()));
+            parse(&mut out, "", sql);
             bind_and_execute(&mut out, "", &[]);
             empty(&mut out, b'H');
             let Outcome { lines, error } = self.exchange_until(&out.split(), b"CE")?;
@@ -126,6 +122,28 @@ impl Client {
         frame(&mut out, b'd', |out| out.put_slice(data.as_bytes()));
         empty(&mut out, b'c');
         self.exchange(&out)
+    }
+
+    /// Sends messages that end with a `Sync`, and returns the type and the gist of each response.
+    pub(super) fn responses(&mut self, messages: &[u8]) -> Result<Vec<String>> {
+        self.stream.write_all(messages)?;
+        let mut responses = Vec::new();
+        loop {
+            let message = self.receive()?;
+            let gist = match message.tag() {
+                b'E' => error_field(message.body(), b'C').unwrap_or_default().as_bytes(),
+                b'D' => {
+                    Body(message.body()).list(Body::value)?.first().copied().flatten().unwrap_or_default()
+                }
+                b'C' => Body(message.body()).text()?.as_bytes(),
+                b'Z' => message.body(),
+                _ => &[],
+            };
+            responses.push(format!("{}{}", char::from(message.tag()), String::from_utf8_lossy(gist)));
+            if message.tag() == b'Z' {
+                return Ok(responses);
+            }
+        }
     }
 
     fn exchange(&mut self, messages: &[u8]) -> Result<Outcome> {
@@ -189,7 +207,15 @@ impl Client {
     }
 }
 
-fn bind_and_execute(out: &mut BytesMut, name: &str, values: &[String]) {
+pub(super) fn parse(out: &mut BytesMut, name: &str, sql: &str) {
+    frame(out, b'P', |out| {
+        put_text(out, name);
+        put_text(out, sql);
+        out.put_u16(0);
+    });
+}
+
+pub(super) fn bind_and_execute(out: &mut BytesMut, name: &str, values: &[String]) {
     frame(out, b'B', |out| {
         put_text(out, "");
         put_text(out, name);
@@ -204,7 +230,7 @@ fn bind_and_execute(out: &mut BytesMut, name: &str, values: &[String]) {
     frame(out, b'E', |out| out.put_slice(&[0; 5]));
 }
 
-fn statement_message(out: &mut BytesMut, tag: u8, name: &str) {
+pub(super) fn statement_message(out: &mut BytesMut, tag: u8, name: &str) {
     frame(out, tag, |out| {
         out.put_u8(b'S');
         put_text(out, name);

@@ -8,6 +8,7 @@
 mod client;
 mod generator;
 mod locks;
+mod prepared;
 mod sessions;
 
 use std::collections::BTreeMap;

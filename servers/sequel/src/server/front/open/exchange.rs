@@ -11,7 +11,7 @@ use bytes::{BufMut, BytesMut};
 use super::unit::{Execution, Unit};
 use super::watch::Watch;
 use crate::core::turn::Digest;
-use crate::server::front::statements::{Bound, PendingParse, Prepared};
+use crate::server::front::statements::{Bound, Edit, EditKind, Prepared};
 use crate::sql::Statement;
 use crate::wire::{Body, Frame, empty, frontend};
 
@@ -26,8 +26,8 @@ const UNNAMED_CURSOR: &[u8] = b"<unnamed portal ";
 pub(super) enum Role {
     /// They are forwarded.
     Client,
-    /// Responses are forwarded, unless the `Parse` is injected.
-    Parse(PendingParse),
+    /// Responses are forwarded, unless the message is injected.
+    Edit(Edit),
     /// They describe this statement to the client.
     Description(Option<Arc<Prepared>>),
     /// They describe the result of a statement of a `Query`.
@@ -59,7 +59,7 @@ pub(super) enum Value {
 
 impl Role {
     pub(super) fn parses_other(&self, bound: &Bound) -> bool {
-        matches!(self, Self::Parse(parse) if parse.name != bound.statement.name)
+        matches!(self, Self::Edit(edit) if edit.kind != EditKind::Close && edit.name != bound.statement.name)
     }
 }
 
@@ -249,7 +249,7 @@ impl Exchange {
                 false
             }
             (_, Role::Client) => true,
-            (_, Role::Parse(parse)) => !parse.is_injected,
+            (_, Role::Edit(edit)) => edit.kind != EditKind::Injection,
             (_, Role::Description(statement)) => {
                 statement
                     .iter()
@@ -277,7 +277,7 @@ impl Exchange {
             to_client.put_slice(response.bytes());
         }
         if is_final
-            && matches!(self.pending.pop_front(), Some(Role::Client | Role::Parse(_) | Role::Description(_)))
+            && matches!(self.pending.pop_front(), Some(Role::Client | Role::Edit(_) | Role::Description(_)))
         {
             self.answered += 1;
         }

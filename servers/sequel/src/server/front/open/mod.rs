@@ -158,7 +158,10 @@ impl Session {
         if !group.is_orderable() || group.read_only(self.settings.read_only) {
             let works = |bound: &Bound| matches!(bound.statement.kind, Kind::Read | Kind::Write);
             let is_undone = group.rolls_back() && group.executed.first().is_some_and(works);
-            return group.begins() || group.copies_in() || is_undone && !self.has_flushed_write;
+            return group.begins()
+                || group.copies_in()
+                || group.cannot_fall_back()
+                || is_undone && !self.has_flushed_write;
         }
         group.not_one_transaction().is_some() && (group.begins() || !self.has_flushed_write)
             || group.size() > MAX_BATCH
@@ -406,10 +409,11 @@ impl Session {
             self.to_client.put_slice(error);
         }
         steps.tag = None;
-        for Unit { messages, execution, .. } in steps.units.drain(..) {
-            for (message, role) in &messages {
+        for Unit { messages, execution, edits, .. } in steps.units.drain(..).rev() {
+            edits.iter().for_each(|edit| self.statements.undo(edit));
+            for (message, role) in messages.iter().rev() {
                 match role {
-                    Role::Parse(parse) => self.statements.mark_unprepared(std::slice::from_ref(parse)),
+                    Role::Edit(edit) => self.statements.undo(edit),
                     _ if message.tag() == b'B' => self.statements.unbind(message),
                     _ => {}
                 }

@@ -6,7 +6,7 @@ use super::unit::{Execution, Unit};
 use super::watch::local_notification;
 use super::{Block, Class, Stage, Steps, is_repeatable};
 use crate::server::front::answers::rows_before_write;
-use crate::server::front::group::End;
+use crate::server::front::group::{End, Item};
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
 use crate::sql::{Dialect, Statement, stores_rows};
@@ -251,7 +251,9 @@ impl Session {
         let uses_locks = self.locks.holds_any || !self.locks.calls.is_empty();
         if let Some(group) = steps.watched.take().filter(|_| is_bound && !self.open.has_turn() && !uses_locks)
         {
-            steps.unordered = Some(group.from(0, failed.has_columns || !steps.is_simple, failed.notices));
+            let sent = group.items.iter().take_while(|item| **item != Item::Result).count();
+            steps.unordered =
+                Some(group.from(0, sent, failed.has_columns || !steps.is_simple, failed.notices));
             steps.units.clear();
             return self.push_own(steps, "ROLLBACK");
         }

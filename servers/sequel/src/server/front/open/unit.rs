@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::exchange::Role;
 use crate::server::front::group::Group;
-use crate::server::front::statements::Bound;
+use crate::server::front::statements::{Bound, Edit};
 use crate::sql::Kind;
 use crate::wire::{Body, Frame, Message};
 
@@ -14,6 +14,8 @@ pub(super) struct Unit {
     /// The messages before the `Execute` that are not answered yet.
     pub(super) messages: Vec<(Frame, Role)>,
     pub(super) execution: Option<Execution>,
+    /// The prepared statements that its execution closes.
+    pub(super) edits: Vec<Edit>,
     /// Why it cannot be executed.
     pub(super) refusal: Option<Message>,
 }
@@ -53,13 +55,15 @@ impl Unit {
             return group.executed.into_iter().map(|bound| Self::of(bound, false)).collect();
         }
         let (mut units, mut messages) = (VecDeque::new(), Vec::new());
-        let (mut parses, mut described) = (group.pending_parses.into_iter(), group.described.into_iter());
+        let (mut edits, mut described) = (group.edits, group.described.into_iter());
         let mut executed = group.executed.into_iter();
         for (at, frame) in group.frames.into_iter().enumerate() {
             let role = match frame.tag() {
-                b'P' => parses.next().map_or(Role::Client, Role::Parse),
+                b'P' | b'C' => edits
+                    .pop_front_if(|pending| pending.frame == at)
+                    .map_or(Role::Client, |pending| Role::Edit(pending.edit)),
                 b'D' if frame.body().starts_with(b"S") => Role::Description(described.next().flatten()),
-                b'B' | b'D' | b'C' => Role::Client,
+                b'B' | b'D' => Role::Client,
                 b'E' if group.unknown_portals.binary_search(&at).is_ok() => {
                     // It could be any statement, even a COMMIT.
                     let portal = Body(frame.body()).text().unwrap_or_default();
@@ -90,7 +94,9 @@ impl Unit {
                         notices: 0,
                     };
                     let messages = std::mem::take(&mut messages);
-                    units.push_back(Self { messages, execution: Some(execution), refusal: None });
+                    let own = std::iter::from_fn(|| edits.pop_front_if(|pending| pending.frame == at));
+                    let edits = own.map(|pending| pending.edit).collect();
+                    units.push_back(Self { messages, execution: Some(execution), edits, refusal: None });
                     continue;
                 }
                 _ => continue,
