@@ -100,6 +100,11 @@ pub(super) fn failed_barrier(answer: Answer) -> Message {
     }))
 }
 
+/// Whether the database closes the connection after this message.
+pub(super) fn is_fatal(message: &Frame) -> bool {
+    message.tag() == b'E' && error_field(message.body(), b'V') == Some("FATAL")
+}
+
 /// Whether these frames contain only notices.
 pub(super) fn is_notices(frames: &[u8]) -> bool {
     let mut frames = BytesMut::from(frames);

@@ -288,7 +288,7 @@ impl Pump<'_> {
             }
             read = database.read.receive(answers) => {
                 if read? == 0 {
-                    return Err(Message::error("57P01", "the database has closed the connection").into());
+                    return Err(session.closed_by_database().into());
                 }
                 let violation = |error| Message::error("54000", format!("protocol violation by the database: {error}"));
                 forward(answers, session).map_err(violation)?;

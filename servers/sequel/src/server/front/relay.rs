@@ -2,7 +2,7 @@
 
 use bytes::BufMut;
 
-use super::answers::{interactive_write, repetition_failed, rolled_back, rows_before_write};
+use super::answers::{interactive_write, is_fatal, repetition_failed, rolled_back, rows_before_write};
 use super::group::{End, Group};
 use super::rights::Action;
 use super::session::{Session, State};
@@ -131,6 +131,10 @@ impl Session {
         if self.on_lock_message(message) {
             return;
         }
+        if self.is_repeating() && is_fatal(message) {
+            Message { severity: "FATAL", ..self.closed_by_database() }.put(&mut self.to_client);
+            return self.end();
+        }
         if message.tag() == b'Z' && !matches!(self.state, State::Stepping(_)) {
             self.transaction = message.body().first().copied().unwrap_or(b'I');
             (self.unsynced, self.skipping) = (false, false);
@@ -164,6 +168,24 @@ impl Session {
                 }
                 self.state = other;
             }
+        }
+    }
+
+    /// The error for a client whose database has closed the connection.
+    pub(super) fn closed_by_database(&self) -> Message {
+        if self.is_repeating() {
+            // A client would retry after 57P01.
+            Message::error("08006", "the write is committed, but the database has closed the connection")
+        } else {
+            Message::error("57P01", "the database has closed the connection")
+        }
+    }
+
+    /// Whether the database runs the session-level statements of a write that is committed.
+    fn is_repeating(&self) -> bool {
+        match &self.state {
+            State::Stepping(steps) => steps.is_repeating(),
+            state => matches!(state, State::Repeating(_)),
         }
     }
 

@@ -290,6 +290,21 @@ fn a_statement_is_prepared_again_after_a_failed_barrier() {
 }
 
 #[test]
+fn a_database_that_stops_after_a_commit_does_not_invite_a_retry() {
+    let mut conversation = Conversation::new();
+    conversation.query("INSERT INTO t VALUES (1); SET sequel.reads = 'sync'");
+    assert_eq!(conversation.0.closed_by_database().code, "57P01");
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    assert_eq!((conversation.client_got().as_str(), conversation.database_got().as_str()), ("CC", "Q"));
+    let shutdown = Message { severity: "FATAL", ..Message::error("57P01", "shutting down") };
+    conversation.0.on_database(&frames(&mut BytesMut::from(&shutdown.bytes()[..]))[0]);
+    let error = frames(&mut conversation.0.to_client).remove(0);
+    assert_eq!(wire::error_field(error.body(), b'C'), Some("08006"));
+    assert!(conversation.0.has_ended());
+}
+
+#[test]
 fn writes_carry_the_settings_of_their_session() {
     let mut session = Session::new(Dialect::Postgres);
     let mut query = BytesMut::new();

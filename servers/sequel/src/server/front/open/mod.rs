@@ -33,6 +33,7 @@ pub(super) use sqlite::SqliteState;
 use unit::Unit;
 use writes::{CheckedWrite, HeldTurn, PendingWrite};
 
+use super::answers::is_fatal;
 use super::effects::Route;
 use super::group::{End, Group};
 use super::session::{Session, State};
@@ -136,6 +137,12 @@ enum Stage {
     Repetition,
     /// The former channels of the session, before the client gets this error of the commit.
     Restoration(Bytes),
+}
+
+impl Steps {
+    pub(super) const fn is_repeating(&self) -> bool {
+        matches!(self.stage, Some(Stage::Repetition))
+    }
 }
 
 impl Open {
@@ -284,9 +291,8 @@ impl Session {
 
     /// Handles a message from the database.
     pub(super) fn on_stepped(&mut self, mut steps: Box<Steps>, message: &Frame) {
-        let is_fatal = message.tag() == b'E' && error_field(message.body(), b'V') == Some("FATAL");
         match message.tag() {
-            _ if is_fatal => self.to_client.put_slice(message.bytes()),
+            _ if is_fatal(message) => self.to_client.put_slice(message.bytes()),
             b'Z' if steps.exchange.ignored > 0 => steps.exchange.ignored -= 1,
             b'Z' => {
                 self.transaction = message.body().first().copied().unwrap_or(b'I');
