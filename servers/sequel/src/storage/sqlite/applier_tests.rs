@@ -83,7 +83,7 @@ async fn a_request_is_atomic_and_checks_its_position() {
     );
     assert_eq!(
         alone(&mut applier, 2, "INSERT INTO t (n) VALUES (3); INSERT INTO t (n) VALUES (1)").await,
-        ["E 23505"]
+        ["n", "C INSERT 0 1", "E 23505"]
     );
     assert_eq!(alone(&mut applier, 3, "SELECT count(*) FROM t").await[1], "D 2");
     let mut steps = vec![BEGIN, execute(4, "DELETE FROM t")];
@@ -209,7 +209,7 @@ async fn non_deterministic_features_are_rejected() {
         ("INSERT INTO t VALUES (zeroblob(1000000001))", "54000"),
         ("INSERT INTO absent VALUES (1)", "42P01"),
     ]) {
-        assert_eq!(alone(&mut applier, position, sql).await, [format!("E {code}")], "{sql}");
+        assert_eq!(alone(&mut applier, position, sql).await.last(), Some(&format!("E {code}")), "{sql}");
     }
     let position = applier.progress().await.expect("a place").position;
     for (position, sql) in (position..).zip([
@@ -249,8 +249,11 @@ async fn a_failed_request_does_not_abort_others() {
     steps.extend(finish(1, 2));
     assert_eq!(applier.run(steps).await.failure, None);
     // Rolled-back DDL has no effect here either.
-    assert_eq!(alone(&mut applier, 2, "DROP TABLE c; SELECT nonsense").await, ["E 42703"]);
-    assert_eq!(alone(&mut applier, 3, "INSERT INTO c VALUES (9)").await, ["E 23503"]);
+    assert_eq!(
+        alone(&mut applier, 2, "DROP TABLE c; SELECT nonsense").await,
+        ["n", "C DROP TABLE", "E 42703"]
+    );
+    assert_eq!(alone(&mut applier, 3, "INSERT INTO c VALUES (9)").await, ["n", "C INSERT 0 1", "E 23503"]);
     let sql = "SELECT (SELECT group_concat(a) FROM u), (SELECT group_concat(p) FROM c), (SELECT group_concat(id) FROM p)";
     assert_eq!(alone(&mut applier, 4, sql).await[1], "D 1,3|7|7");
 }

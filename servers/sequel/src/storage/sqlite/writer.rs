@@ -146,7 +146,7 @@ impl<'c> Writer<'c> {
     }
 
     fn fail(&self, error: &rusqlite::Error) -> Failure {
-        failure(self.guard.explain(error))
+        failure(Vec::new(), self.guard.explain(error))
     }
 
     /// Executes an internal statement.
@@ -192,18 +192,19 @@ impl<'c> Writer<'c> {
 
     fn execute(&mut self, request: Arc<Request>, moment: Moment, wanted: bool) -> Result<Reply, Failure> {
         let keep = wanted || request.name.is_some();
-        let result = self.perform(&request, moment, keep);
+        let mut frames = Vec::with_capacity(request.statements().len());
+        let result = self.perform(&request, moment, keep, &mut frames);
         self.guard.watch(false);
         match result {
-            Ok(frames) => {
+            Ok(()) => {
                 self.done.push((request, moment));
                 Ok(Reply { failed: false, frames })
             }
             Err(message) => {
                 if self.connection.is_autocommit() && crate::core::errors::is_result(&message.code) {
-                    self.repeat().map_err(failure)?;
+                    self.repeat().map_err(|message| failure(Vec::new(), message))?;
                 }
-                Err(failure(message))
+                Err(failure(frames, message))
             }
         }
     }
@@ -214,7 +215,7 @@ impl<'c> Writer<'c> {
         let explain = |error| super::errors::message(&error);
         self.open().map_err(explain)?;
         for (request, moment) in std::mem::take(&mut self.done) {
-            let result = self.perform(&request, moment, false);
+            let result = self.perform(&request, moment, false, &mut Vec::new());
             self.guard.watch(false);
             result?;
             self.done.push((request, moment));
@@ -222,8 +223,14 @@ impl<'c> Writer<'c> {
         self.own(SAVEPOINT, []).map(drop).map_err(explain)
     }
 
-    /// Executes a request within a savepoint. If it fails, the savepoint stays.
-    fn perform(&mut self, request: &Request, moment: Moment, keep: bool) -> Result<Vec<Bytes>, Message> {
+    /// Executes a request within a savepoint. If it fails, the savepoint stays. `frames` gets the results.
+    fn perform(
+        &mut self,
+        request: &Request,
+        moment: Moment,
+        keep: bool,
+        frames: &mut Vec<Bytes>,
+    ) -> Result<(), Message> {
         self.own(SAVEPOINT, [])?;
         self.forget_changes()?;
         self.set_pragmas(&request.settings)?;
@@ -232,7 +239,6 @@ impl<'c> Writer<'c> {
         let moment = Moment { time: script.map_or(moment.time, |script| script.time), ..moment };
         self.present.begin(moment);
         let before = self.connection.total_changes();
-        let mut frames = Vec::with_capacity(request.statements().len());
         // Violations outlast the table that has deferred them.
         let mut may_defer = self.deferred;
         for (at, statement) in request.statements().iter().enumerate() {
@@ -252,7 +258,7 @@ impl<'c> Writer<'c> {
             })?;
         }
         self.own(RELEASE, [])?;
-        Ok(frames)
+        Ok(())
     }
 
     /// Takes over the session state that a script has recorded at this point, if any.
@@ -435,8 +441,10 @@ impl<'c> Writer<'c> {
     }
 }
 
-fn failure(message: Message) -> Failure {
-    let reply = Reply { failed: true, frames: vec![message.bytes()] };
+/// The error follows the results of the earlier statements, so that the client knows which one has failed.
+fn failure(mut frames: Vec<Bytes>, message: Message) -> Failure {
+    frames.push(message.bytes());
+    let reply = Reply { failed: true, frames };
     Failure::Error { code: message.code, message: message.message, reply }
 }
 
