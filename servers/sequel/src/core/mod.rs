@@ -262,7 +262,13 @@ impl Core {
     fn appended(&mut self, batch: u64, number: i32, outputs: &mut Vec<Output>) {
         let position = self.reader.position(number);
         match self.sequencer.appended(batch, position) {
-            AppendResult::Known(batch) => self.reader.own(position, batch),
+            AppendResult::Known(known) => {
+                // Its position was unknown when it was withdrawn. Until it is aborted, it counts as waiting.
+                if self.sequencer.is_withdrawn_turn(batch) {
+                    self.applier.turns.abort(position);
+                }
+                self.reader.own(position, known);
+            }
             AppendResult::Unknown => {}
             AppendResult::OlderLog => outputs.push(Output::Stop(format!(
                 "the log continues at position {position}, but this database is already at {}: ZooKeeper \

@@ -211,6 +211,11 @@ impl Sequencer {
         if sent.emptied { AppendResult::Unknown } else { AppendResult::Known(Arc::clone(&sent.batch)) }
     }
 
+    /// Whether this batch is a turn for which no client waits any more.
+    pub(super) fn is_withdrawn_turn(&mut self, number: u64) -> bool {
+        self.sent(number).is_some_and(|sent| sent.batch.turn().is_some() && sent.tickets == [None])
+    }
+
     /// Handles ZooKeeper's rejection of a batch. Returns its tickets, and whether an earlier attempt may have
     /// appended it anyway. An empty batch takes its number, since batches leave this queue in numerical
     /// order.

@@ -132,6 +132,20 @@ fn answers(outputs: Vec<Output>) -> Vec<(Ticket, Answer)> {
 }
 
 #[test]
+fn a_turn_that_is_withdrawn_during_its_append_is_aborted_before_it_is_reached() {
+    let turn = || Request { work: Work::Turn("ann".to_owned()), ..Request::default() };
+    let mut core = serving();
+    core.handle(0, Input::Found { number: 1, data: batch(8, 1, vec![turn()]) });
+    assert_eq!(created(&core.handle(0, Input::Order(1, turn()))), [2]);
+    core.handle(0, Input::Withdraw(1));
+    let outputs = core.handle(0, Input::Appended { batch: 2, number: 2 });
+    let aborts = |output: &Output| {
+        matches!(output, Output::Decide { position: 2, decision: turn::Decision::Abort, .. })
+    };
+    assert!(outputs.iter().any(aborts), "{outputs:?}");
+}
+
+#[test]
 fn a_request_is_appended_and_answered_after_the_commit() {
     let mut core = serving();
     assert_eq!(created(&core.handle(0, Input::Order(1, write("a")))), [2]);

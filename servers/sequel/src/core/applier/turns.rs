@@ -69,7 +69,7 @@ impl Turns {
         }
     }
 
-    pub(super) fn abort(&mut self, position: u64) {
+    pub(in crate::core) fn abort(&mut self, position: u64) {
         self.propose(position, Decision::Abort, None);
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::postgres::{Postgres, binaries, binaries_18};
 use quorumkv_tests::sequeld::{Kind, Servers};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::client::{Client, Outcome};
 
@@ -85,6 +86,12 @@ fn a_worker_keeps_its_job_while_it_pauses_until_a_write_waits() -> Result<()> {
     let (mut worker, mut other) = (connect(servers.port(0))?, connect(servers.port(1))?);
     let poll = "SELECT id FROM job WHERE id = 1 FOR UPDATE SKIP LOCKED";
     worker.lines(&format!("BEGIN; {poll}"))?;
+    other.lines(poll)?;
+    // This poll gives up while its turn is still on its way to the log.
+    let keeper = Pid::from_raw(i32::try_from(servers.keeper.pid()?)?).context("a process id")?;
+    kill_process(keeper, Signal::STOP)?;
+    other.lines(poll)?;
+    kill_process(keeper, Signal::CONT)?;
     // After this, the turn is old enough that a poll does not queue.
     (0..8).try_for_each(|_| other.lines(poll).map(drop))?;
     worker.lines("SET LOCAL sequel.turn_idle_timeout = 100")?;
