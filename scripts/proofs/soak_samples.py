@@ -45,6 +45,8 @@ class Sampler:
             "load": os.getloadavg()[0],
             "epoch": metrics["kvd_epoch"],
             "leases": metrics["kvd_leases"],
+            # The rest is mapped code, which the kernel may evict and read again.
+            "anonymous_mib": number_after("RssAnon:", process / "status") * 1024 / MIB,
         }
         self.buckets, self.cpu = buckets, usage["cpu"]
         return taken | {name: metrics[series] / MIB for name, series in PARTS.items()}
