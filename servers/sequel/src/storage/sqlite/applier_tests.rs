@@ -209,7 +209,9 @@ async fn non_deterministic_features_are_rejected() {
         ("INSERT INTO t VALUES (zeroblob(1000000001))", "54000"),
         ("INSERT INTO absent VALUES (1)", "42P01"),
     ]) {
-        assert_eq!(alone(&mut applier, position, sql).await.last(), Some(&format!("E {code}")), "{sql}");
+        let earlier: &[&str] = if sql.contains("END; INSERT") { &["n", "C CREATE TRIGGER"] } else { &[] };
+        let error = format!("E {code}");
+        assert_eq!(alone(&mut applier, position, sql).await, [earlier, &[error.as_str()]].concat(), "{sql}");
     }
     let position = applier.progress().await.expect("a place").position;
     for (position, sql) in (position..).zip([
