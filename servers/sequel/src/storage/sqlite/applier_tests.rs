@@ -255,7 +255,7 @@ async fn a_failed_request_does_not_abort_others() {
         alone(&mut applier, 2, "DROP TABLE c; SELECT nonsense").await,
         ["n", "C DROP TABLE", "E 42703"]
     );
-    assert_eq!(alone(&mut applier, 3, "INSERT INTO c VALUES (9)").await, ["n", "C INSERT 0 1", "E 23503"]);
+    assert_eq!(alone(&mut applier, 3, "INSERT INTO c VALUES (9)").await, ["E 23503"]);
     let sql = "SELECT (SELECT group_concat(a) FROM u), (SELECT group_concat(p) FROM c), (SELECT group_concat(id) FROM p)";
     assert_eq!(alone(&mut applier, 4, sql).await[1], "D 1,3|7|7");
 }

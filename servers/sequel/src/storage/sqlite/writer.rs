@@ -204,6 +204,8 @@ impl<'c> Writer<'c> {
                 if self.connection.is_autocommit() && crate::core::errors::is_result(&message.code) {
                     self.repeat().map_err(|message| failure(Vec::new(), message))?;
                 }
+                // A deferred violation is the last statement's error, as at SQLite's own autocommit.
+                frames.truncate(request.statements().len().saturating_sub(1));
                 Err(failure(frames, message))
             }
         }
