@@ -1,8 +1,8 @@
 //! TCP connections to host names, which may have several addresses and whose name server may fail.
 //!
-//! Every connection looks its name up again, so a changed address is followed at once. If that lookup fails
-//! or is slow, the addresses that the name last had are used. One cache serves the whole process; a server
-//! keeps it over a restart with [`persist_in`].
+//! Every connection looks its name up, and repeats that while it hangs, so a changed address is followed at
+//! once. If a lookup fails or is slow, the addresses that the name last had are used. One cache serves the
+//! whole process; a server keeps it over a restart with [`persist_in`].
 
 mod file;
 #[cfg(test)]
@@ -10,6 +10,7 @@ mod fuzz;
 #[cfg(test)]
 mod names_tests;
 mod race;
+mod relocation;
 mod resolver;
 
 use std::io;
@@ -21,7 +22,8 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use race::connect_to_any;
-use resolver::Resolver;
+use relocation::connect_to_new_address;
+use resolver::{Lookup, Resolver};
 
 /// The name of a server's file of last known addresses.
 pub const ADDRESSES_FILE: &str = "addresses";
@@ -45,8 +47,8 @@ static RESOLVER: LazyLock<Arc<Resolver>> =
 /// future ends all attempts.
 ///
 /// # Errors
-/// The name has no address, now or earlier, or all of them failed. A refused connection takes precedence over
-/// other errors.
+/// The name has no address, now or earlier, or all that it had at the start failed. A refused connection takes
+/// precedence over other errors.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let (host, port) = split(address)?;
     connect_to(host, port).await
@@ -146,8 +148,27 @@ async fn connect_by_name(
     port: u16,
     delay: Duration,
 ) -> io::Result<TcpStream> {
-    let attempt = |addresses| connect_to_any(with_port(addresses, port));
     let (known, mut lookup) = resolver.look_up(host);
+    let first = connect_after_lookup(known.clone(), lookup.clone(), port, delay);
+    let relocated = async {
+        let pending = lookup.answer().await.unwrap_or(known);
+        connect_to_new_address(resolver, host, port, pending).await
+    };
+    tokio::select! {
+        biased;
+        connected = first => connected,
+        stream = relocated => Ok(stream),
+    }
+}
+
+/// Connects to the result of one lookup, or to the known addresses if that fails or takes longer than `delay`.
+async fn connect_after_lookup(
+    known: Vec<SocketAddr>,
+    mut lookup: Lookup,
+    port: u16,
+    delay: Duration,
+) -> io::Result<TcpStream> {
+    let attempt = |addresses| connect_to_any(with_port(addresses, port));
     if known.is_empty() {
         return attempt(lookup.answer().await?).await;
     }

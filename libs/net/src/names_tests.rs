@@ -8,6 +8,7 @@ use std::sync::{Condvar, Mutex};
 use tokio::time::{sleep, timeout};
 
 use super::*;
+use crate::race::tests::silent;
 
 /// The deadline of what must not wait for a silent name server, which waits forever.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -106,6 +107,36 @@ async fn a_new_address_replaces_the_known_one() {
     resolver.look_up("kv.test").1.answer().await.unwrap();
     server.set(Mode::Fails);
     reach(&resolver, port).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_name_is_followed_while_its_old_address_hangs() {
+    // A name server forgets a removed container, or answers from its cache.
+    for meanwhile in [Mode::Fails, HERE] {
+        let ((old, _held), (server, resolver)) = (silent(), NameServer::start(HERE));
+        let new = SocketAddr::from(([127, 0, 0, 3], old.port()));
+        resolver.look_up("kv.test").1.answer().await.unwrap();
+        let relocate = async {
+            for mode in [meanwhile, Mode::Answers(new)] {
+                server.set(mode);
+                let before = server.queries.load(Ordering::SeqCst);
+                until(|| server.queries.load(Ordering::SeqCst) >= before + 2).await;
+            }
+            // The new address has refused a connection by now.
+            TcpListener::bind(new).unwrap()
+        };
+        let (_listener, connected) = tokio::join!(relocate, reach(&resolver, old.port()));
+        assert_eq!(connected.unwrap().peer_addr().unwrap(), new);
+    }
+}
+
+#[tokio::test]
+async fn polls_share_a_recent_lookup() {
+    let (server, resolver) = NameServer::start(HERE);
+    for (max_age, queries) in [(Duration::MAX, 1), (Duration::MAX, 1), (Duration::ZERO, 2)] {
+        resolver.poll("kv.test", max_age).answer().await.unwrap();
+        assert_eq!(server.queries.load(Ordering::SeqCst), queries);
+    }
 }
 
 #[tokio::test]

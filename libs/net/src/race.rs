@@ -64,7 +64,7 @@ async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::net::{Ipv4Addr, TcpListener};
 
     use socket2::{Domain, Socket, Type};
@@ -76,7 +76,7 @@ mod tests {
     }
 
     /// An unresponsive address: its accept queue is full, so the kernel drops further connections.
-    fn silent() -> (SocketAddr, Vec<Socket>) {
+    pub(crate) fn silent() -> (SocketAddr, Vec<Socket>) {
         let socket = || Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         let listener = socket();
         listener.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a port");

@@ -44,6 +44,8 @@ struct Name {
     /// The result of the last successful lookup. Empty if there was none.
     known: Vec<SocketAddr>,
     pending: Option<Lookup>,
+    /// The last lookup that has ended.
+    finished: Option<Lookup>,
     used: Instant,
     /// Whether the last lookup failed. Only the first failure in a row is logged.
     is_failing: bool,
@@ -107,6 +109,13 @@ impl Resolver {
         (known, lookup)
     }
 
+    /// A lookup that has started within `max_age`, or else a current one. So polling costs the name server the
+    /// same, however many callers there are.
+    pub(crate) fn poll(self: &Arc<Self>, host: &str, max_age: Duration) -> Lookup {
+        let finished = lock(&self.state).names.get(host).and_then(|name| name.finished.clone());
+        finished.filter(|lookup| lookup.started.elapsed() < max_age).unwrap_or_else(|| self.look_up(host).1)
+    }
+
     /// Whether the last lookup of a name failed.
     pub(crate) fn is_failing(&self, host: &str) -> bool {
         lock(&self.state).names.get(host).is_some_and(|name| name.is_failing)
@@ -163,7 +172,7 @@ impl State {
             self.names.remove(&oldest);
         }
         let used = Instant::now();
-        let new = || Name { known: Vec::new(), pending: None, used, is_failing: false };
+        let new = || Name { known: Vec::new(), pending: None, finished: None, used, is_failing: false };
         let name = self.names.entry(host.to_owned()).or_insert_with(new);
         name.used = used;
         Some(name)
@@ -173,7 +182,7 @@ impl State {
     /// server that is restarting may well deny that a name exists.
     fn finish(&mut self, host: &str, found: io::Result<Vec<SocketAddr>>) -> Answer {
         let name = self.names.get_mut(host).expect("a name is kept while it is looked up");
-        name.pending = None;
+        name.finished = name.pending.take();
         let error = match found {
             Ok(mut addresses) if !addresses.is_empty() => {
                 addresses.truncate(MAX_ADDRESSES);
