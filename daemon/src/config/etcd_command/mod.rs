@@ -107,6 +107,10 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
     let binds_source =
         |gate: &String| gate.strip_prefix("SetMemberLocalAddr=").and_then(syntax::switch) == Some(true);
     warnings.extend(given.list("feature-gates").iter().any(binds_source).then(|| UNBOUND_SOURCE.to_owned()));
+    if given.path("data-dir").is_none() {
+        // In a container, the default is outside of every volume.
+        warnings.push(format!("no --data-dir is given: using {}", member.dir.display()));
+    }
     tls::ciphers(given)?;
     let is_shared = endpoints.iter().any(|endpoint| member.listen.contains(&endpoint.address));
     ensure(!is_shared, "listen-peer-urls", "it needs a port that no client or metrics URL has")?;

@@ -150,7 +150,10 @@ fn variables_fill_in_and_must_not_conflict() {
     ];
     let Launch { config, warnings, .. } = with_variables("", &variables).unwrap();
     assert_eq!((config.data_dir, config.cache_bytes), ("a.etcd/member/kvd".into(), 7 << 20));
-    assert_eq!(warnings, ["ignoring settings that etcd does not have: ETCD_VERSION"]);
+    assert_eq!(
+        warnings,
+        ["ignoring settings that etcd does not have: ETCD_VERSION", "no --data-dir is given: using a.etcd"]
+    );
     assert!(with_variables("--name=b", &variables).unwrap_err().to_string().contains("conflicts"));
 }
 
@@ -168,7 +171,7 @@ fn a_file_replaces_flags_and_variables_however_it_was_saved() {
         let mode = config.etcd_mode.unwrap();
         assert_eq!(mode.compaction.retention.max_bytes, 8_000_000_000);
         assert_eq!(mode.endpoints[0].rules.progress_interval, Some(Duration::from_secs(5)));
-        assert!(warnings[0].ends_with("nmae") && warnings[2].ends_with("name, debug"), "{warnings:?}");
+        assert!(warnings[0].ends_with("nmae") && warnings[3].ends_with("name, debug"), "{warnings:?}");
     }
     assert_eq!(file::parse("{\n\t\"name\":\t\"j\"\n}").unwrap().text("name"), Some("j"));
 }
