@@ -14,7 +14,7 @@ const TTL_MS: std::ops::Range<u64> = 1000..2000;
 const PAUSE: u32 = 20;
 
 pub(crate) async fn run(mut actor: Actor) {
-    while actor.pause(PAUSE).await {
+    loop {
         // The id is not derived from the seed, since another run may have the same.
         let lease = fastrand::u64(1..);
         let ttl = actor.api.granted_ttl(Duration::from_millis(actor.random.u64(TTL_MS)));
@@ -23,8 +23,10 @@ pub(crate) async fn run(mut actor: Actor) {
         if matches!(actor.record(call, actor.api.grant(lease, ttl)).await, Reply::Done { .. }) {
             hold(&mut actor, lease, ttl).await;
         }
+        if !actor.pause(PAUSE).await {
+            return actor.client.close().await;
+        }
     }
-    actor.client.close().await;
 }
 
 async fn hold(actor: &mut Actor, lease: u64, ttl: Duration) {

@@ -2,7 +2,8 @@
 //! [`quorumkv_history::transactional`]. `kvctl verify` and the chaos test share them.
 //!
 //! The workload changes no setting of the cluster, but its first write enables protocol version 4. It writes
-//! only below its prefix, and leaves those keys to the caller. Its leases expire within seconds.
+//! only below its prefix, and leaves those keys to the caller. Its leases expire within seconds. However short
+//! or slow a run is, it attempts a transaction, a read, a lease and a lock, and with history a read at an old version.
 //!
 //! | Keys below the prefix | Use |
 //! |---|---|
@@ -201,6 +202,9 @@ async fn conclude(actor: &mut Actor) -> Conclusion {
             && let Some(read) = transactions::read_everything(actor).await
             && let Ok(status) = actor.client.history_status().await
         {
+            if actor.shared.has_history {
+                transactions::read_before(actor, written).await;
+            }
             return Conclusion { written, read, has_history: status.settings.history.is_some() };
         }
         sleep(actor::RETRY_PAUSE).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorumkv_history::transactional::{Call, Reply};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::actor::{Actor, RETRY_PAUSE};
 use crate::api::Contender;
@@ -18,19 +19,26 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: u32 = 10;
 
 pub(crate) async fn run(mut actor: Actor) {
+    // The end of the run does not cancel the first attempt, or a short run would check no lock.
+    attempt(&mut actor, &CancellationToken::new()).await;
+    let stopping = actor.shared.stopping.clone();
     while actor.pause(PAUSE).await {
-        match actor.api.contender(TTL).await {
-            Some(mut contender) => compete(&mut actor, &mut *contender).await,
-            None => drop(actor.rest(RETRY_PAUSE).await),
-        }
+        attempt(&mut actor, &stopping).await;
     }
     actor.client.close().await;
 }
 
+async fn attempt(actor: &mut Actor, stopping: &CancellationToken) {
+    match actor.api.contender(TTL).await {
+        Some(mut contender) => compete(actor, &mut *contender, stopping).await,
+        None => drop(actor.rest(RETRY_PAUSE).await),
+    }
+}
+
 /// Errors are ignored: the session expires in any case, and the fence must hold whatever the client believes.
-async fn compete(actor: &mut Actor, contender: &mut dyn Contender) {
+async fn compete(actor: &mut Actor, contender: &mut dyn Contender, stopping: &CancellationToken) {
     let response = async {
-        match actor.shared.stopping.run_until_cancelled(timeout(ACQUIRE_TIMEOUT, contender.acquire())).await {
+        match stopping.run_until_cancelled(timeout(ACQUIRE_TIMEOUT, contender.acquire())).await {
             Some(Ok(Some(token))) => Reply::Locked { token },
             _ => Reply::Failed,
         }

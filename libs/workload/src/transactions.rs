@@ -39,6 +39,11 @@ pub(crate) async fn read_everything(actor: &Actor) -> Option<u64> {
     version(&read_range(actor, "", ReadPoint::Linearizable, u32::MAX).await)
 }
 
+/// Reads the contended keys as they were before a write. It may fail, since that version may be compacted.
+pub(crate) async fn read_before(actor: &Actor, written: u64) {
+    read_range(actor, DATA, ReadPoint::At(written - 1), PAGE_SIZE).await;
+}
+
 const fn version(reply: &Reply) -> Option<u64> {
     match reply {
         Reply::Done { version, .. } => Some(*version),

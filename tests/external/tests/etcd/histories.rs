@@ -68,6 +68,22 @@ async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<(
     Ok(cluster.end().await?)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workload_that_ends_at_once_covers_each_kind_of_request() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let cluster = Cluster::builder().etcd().start(&zookeeper).await?;
+    // Once etcd's port answers, the cluster keeps history.
+    revision(&cluster, 0).await?;
+    let settings =
+        Settings { prefix: "short/".to_owned(), duration: Duration::ZERO, has_history: true, seed: random() };
+    let workload = Workload::start(&settings, || Ok::<_, Infallible>(cluster.client()))?;
+    let history = workload.finish(WAIT_TIMEOUT).await?;
+    let covered = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
+    let counts = [covered.transactions, covered.old_reads, covered.leases, covered.locks];
+    ensure!(counts.iter().all(|count| *count > 0), "{covered:?}");
+    Ok(cluster.end().await?)
+}
+
 async fn inject(cluster: &Cluster, ports: &Ports, fault: Fault, victim: usize) -> Result<()> {
     match fault {
         Fault::Kill => cluster.kill(victim)?,
