@@ -21,20 +21,22 @@ from systems import ADMIN, Command, address
 ROUND = 30
 # Seconds by which the updates may fall behind.
 MAX_LAG = 60
-# The API server sends its rare lists to any node, so by those alone a node's cache could stay cold past the warm-up.
+# The API server sends its rare lists to any node, so by those alone a node might serve its first after the warm-up.
 ROUNDS_PER_LIST = 10
 NODES, DEPLOYMENTS = 50, 2
 # With the default of an hour, the number of Events would itself grow for the whole run.
 EVENT_TTL = "--event-ttl=5m"
 # The API server first compares its caches with the store after 5 to 7.5 minutes.
 FIRST_COMPARISON_MINUTES = 8
+# The default of a small machine. The contents of a cache that holds the whole state vary by more than a leak may add.
+CACHE_MIB = 32
 
 
 class SampledMembers(Members):
-    """All settings are the defaults, except that the admin port is on."""
+    """All settings are the defaults, except for the cache's size and the admin port."""
 
     def command(self, program: Command, port: int) -> Command:
-        return ["env", f"KVD_ADMIN_PORT={port + ADMIN}", *super().command(program, port)]
+        return ["env", f"KVD_CACHE_MIB={CACHE_MIB}", f"KVD_ADMIN_PORT={port + ADMIN}", *super().command(program, port)]
 
     def samplers(self) -> list[Sampler]:
         return [Sampler(self.processes[str(port)].pid, self.data_dir(port), port + ADMIN) for port in self.ports()]

@@ -65,7 +65,7 @@ class Ledger:
                 self.watched.append(version_of(changed))
 
     def list_on(self, node: Gateway) -> None:
-        """Reads the values too, which brings them into the node's cache."""
+        """Reads the values too, so that the node needs the memory of a large response."""
         listed = node.call("kv/range", key=f"{PREFIX}ledger-", range_end=f"{PREFIX}ledger.").get("kvs", [])
         if len(listed) != OBJECTS:
             raise LostError(f"the node on port {node.port} lists {len(listed)} of {OBJECTS} objects")
