@@ -62,8 +62,9 @@ async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<(
     let coverage = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
     let resumptions = ports.resumptions.load(Ordering::Relaxed);
     println!("{coverage:?}, {resumptions} resumptions");
-    let counts =
-        [coverage.reads, coverage.old_reads, coverage.events, coverage.expiries, coverage.locks, resumptions];
+    // One of them may be the workload's final request, which meets no fault.
+    let old_reads = coverage.old_reads.saturating_sub(1);
+    let counts = [coverage.reads, old_reads, coverage.events, coverage.expiries, coverage.locks, resumptions];
     ensure!(counts.iter().all(|count| *count > 0), "the history lacks a kind of operation");
     Ok(cluster.end().await?)
 }
