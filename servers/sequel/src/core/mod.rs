@@ -18,6 +18,7 @@ pub mod numbering;
 pub mod outcomes;
 pub mod ownership;
 mod reader;
+mod replay;
 pub mod request;
 mod sequencer;
 mod steps;
@@ -40,6 +41,7 @@ pub use transaction::ANYWHERE;
 
 use applier::Applier;
 use reader::Reader;
+use replay::Replay;
 use request::Request;
 use sequencer::{AppendResult, Sequencer};
 use turn::OpenTurn;
@@ -107,8 +109,7 @@ pub struct Core {
     applier: Applier,
     /// Whether clients are served.
     serving: bool,
-    /// Whether the barrier that ends a replay is in flight.
-    catching_up: bool,
+    replay: Replay,
 }
 
 impl Core {
@@ -122,7 +123,7 @@ impl Core {
             reader: Reader::default(),
             applier: Applier::default(),
             serving: false,
-            catching_up: false,
+            replay: Replay::default(),
         }
     }
 
@@ -202,6 +203,7 @@ impl Core {
             Input::LogLost => {
                 self.sequencer.lost();
                 self.reader.lost();
+                self.replay.restart();
                 self.applier.records.disconnected();
                 self.applier.turns.disconnected();
             }
@@ -241,8 +243,14 @@ impl Core {
                 }
             }
             Input::Tick => {
-                if self.sequencer.is_connected() && self.open_turn().is_some() {
+                if self.sequencer.is_connected()
+                    && let Some(turn) = self.open_turn()
+                {
                     self.sequencer.excuse(now);
+                    // A replay also stops at each past turn, but only to read its decision.
+                    if turn.seconds > 0 {
+                        self.replay.excuse(now);
+                    }
                 }
                 self.sequencer.expire(now, &mut outputs);
                 outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
@@ -319,14 +327,12 @@ impl Core {
         }
     }
 
-    /// Starts serving clients once this server has executed its own barrier, and so everything that was
-    /// ordered before.
+    /// Starts serving clients once the [`Replay`] has ended.
     fn catch_up(&mut self, now: i64, outputs: &mut Vec<Output>) {
         let mut has_caught_up = false;
         outputs.retain(|output| {
             let Output::Answer(OWN, answer) = output else { return true };
-            self.catching_up = false;
-            has_caught_up |= matches!(answer, Answer::Reply(_));
+            has_caught_up |= self.replay.end_barrier(now, matches!(answer, Answer::Reply(_)));
             false
         });
         // The database may be down or have lost commits, so reads would not be monotonic.
@@ -338,8 +344,9 @@ impl Core {
             self.serving = serving;
             outputs.push(Output::Serve(serving));
         }
-        if can_serve && !serving && !self.catching_up && self.sequencer.is_connected() {
-            self.catching_up = true;
+        if !can_serve {
+            self.replay.restart();
+        } else if !serving && self.sequencer.is_connected() && self.replay.begin_barrier(now) {
             self.order(now, OWN, Request::barrier(), outputs);
         }
     }

@@ -1,4 +1,5 @@
 mod outcomes;
+mod replay;
 
 use std::sync::Arc;
 
