@@ -540,6 +540,10 @@ mutants! {
     ResponseOutlivesHold,
     /// Each dead server with a write in the log costs a timeout of its own.
     DeadSendersAwaitedInTurn,
+    /// A replay ends with its first barrier, whatever backlog has accumulated meanwhile.
+    ServesWithBacklog,
+    /// A barrier that an outage has delayed counts as a round that got no faster.
+    OutageEndsReplay,
 
     // The rights of brokerd (docs/brokerd/security.md). The tests of its core find them.
     /// An ACL that allows wins over one that denies.

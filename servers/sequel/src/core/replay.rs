@@ -4,6 +4,8 @@
 //! lacks what was ordered meanwhile. All servers wait for the outcomes and votes of a write's sender, so a
 //! server that took writes with a long backlog would stall them. It therefore repeats a slow barrier.
 
+use quorumkv_mutants::mutant;
+
 /// A barrier that takes no longer leaves a negligible backlog, in microseconds.
 const PROMPT: i64 = 500_000;
 
@@ -31,7 +33,8 @@ impl Replay {
         let previous = self.previous.take();
         let Some(took) = took else { return false };
         // With a distant ZooKeeper, or at the limit of its throughput, a server would otherwise never serve.
-        let has_caught_up = took <= PROMPT || previous.is_some_and(|previous| took >= previous);
+        let gains_nothing = previous.is_some_and(|previous| took >= previous);
+        let has_caught_up = mutant!(ServesWithBacklog => true, else took <= PROMPT) || gains_nothing;
         self.previous = (!has_caught_up).then_some(took);
         has_caught_up
     }
@@ -43,7 +46,7 @@ impl Replay {
     }
 
     /// After an outage, a slower barrier does not show that the server has stopped gaining on the others.
-    pub(super) const fn restart(&mut self) {
-        self.previous = None;
+    pub(super) fn restart(&mut self) {
+        self.previous = mutant!(OutageEndsReplay => self.previous, else None);
     }
 }

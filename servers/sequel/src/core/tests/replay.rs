@@ -41,10 +41,22 @@ impl Replaying {
 }
 
 #[test]
+#[should_panic = "it serves with a backlog"]
+fn the_deliberate_bug_in_rounds_is_found() {
+    switch_for_this_thread(Some(Mutant::ServesWithBacklog));
+    a_server_serves_only_after_a_prompt_barrier();
+}
+
+#[test]
 fn a_server_serves_only_after_a_prompt_barrier() {
     assert!(Replaying::new().serves_after(500));
     let mut server = Replaying::new();
-    assert_eq!([4000, 2000, 600, 100].map(|time| server.serves_after(time)), [false, false, false, true]);
+    assert_eq!(
+        [4000, 2000, 600].map(|time| server.serves_after(time)),
+        [false; 3],
+        "it serves with a backlog"
+    );
+    assert!(server.serves_after(100));
 }
 
 #[test]
@@ -54,13 +66,28 @@ fn a_server_whose_barriers_get_no_faster_serves_nonetheless() {
 }
 
 #[test]
+fn a_barrier_that_has_timed_out_is_not_compared() {
+    let mut server = Replaying::new();
+    assert_eq!([600, 31_000, 4000].map(|time| server.serves_after(time)), [false; 3]);
+    assert!(server.serves_after(100));
+}
+
+#[test]
+#[should_panic = "the outage ends the replay"]
+fn the_deliberate_bug_in_outages_is_found() {
+    switch_for_this_thread(Some(Mutant::OutageEndsReplay));
+    a_barrier_that_an_outage_has_delayed_is_repeated();
+}
+
+#[test]
 fn a_barrier_that_an_outage_has_delayed_is_repeated() {
     let mut server = Replaying::new();
     assert!(!server.serves_after(600));
     server.handle(Input::LogLost);
     server.wait(10_000);
     server.handle(Input::LogConnected);
-    assert_eq!([0, 0].map(|time| server.serves_after(time)), [false, true]);
+    assert!(!server.serves_after(0), "the outage ends the replay");
+    assert!(server.serves_after(0));
 }
 
 #[test]
