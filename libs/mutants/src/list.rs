@@ -544,6 +544,12 @@ mutants! {
     ServesWithBacklog,
     /// A barrier that an outage has delayed counts as a round that got no faster.
     OutageEndsReplay,
+    /// A majority that has an error waits for the write's sender, however slow that is.
+    SlowSenderAwaited,
+    /// A majority overrules a slow sender although a server reads no recorded outcomes.
+    SenderOverruledBeforeUpgrade,
+    /// A server that has missed a ballot costs a timeout in each later one too.
+    AbsenteeAwaitedAgain,
 
     // The rights of brokerd (docs/brokerd/security.md). The tests of its core find them.
     /// An ACL that allows wins over one that denies.

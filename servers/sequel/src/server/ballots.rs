@@ -8,7 +8,10 @@ use quorumkv_zookeeper::{OperationError, Session};
 use tokio::time::{Instant, sleep};
 
 use super::servers::list;
-use crate::core::ballot::{Ballot, BallotSubject, Tally, Voter};
+use crate::core::ballot::{Absentees, Ballot, BallotSubject, Tally, Voter};
+
+/// A server that has not voted after this time delays the ballot.
+const DELAY: Duration = Duration::from_millis(250);
 
 /// After this time a majority decides. A server that has succeeded publishes its position within a second.
 const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -18,21 +21,24 @@ const BALLOT_TIMEOUT: Duration = Duration::from_secs(3);
 const GIVE_UP: Duration = Duration::from_secs(9);
 
 /// Votes that a request has failed here, and waits for the other servers. The inner error explains why they
-/// do not agree.
+/// do not agree. The times of `absentees` count from `epoch`.
 pub(super) async fn consult(
     session: &Session,
     root: &str,
     name: &str,
     subject: BallotSubject,
+    absentees: &mut Absentees,
+    epoch: Instant,
 ) -> Result<Result<(), String>, OperationError> {
     let path = format!("{root}/failed/{}", subject.position);
     let begun = Instant::now();
     loop {
         let mut servers = list(session, root).await?;
-        // An outvoted database has no vote.
-        servers.retain(|_, (about, _)| !about.outvoted);
+        // An outvoted database has no vote, nor has a copy whose server has never run.
+        servers.retain(|_, (about, runs)| !about.outvoted && (*runs || about.sender != 0));
         // The position that this server has published may be from before a crash of its database.
         servers.entry(name.to_owned()).or_default().0.position = subject.position;
+        let now = i64::try_from(epoch.elapsed().as_micros()).unwrap_or(i64::MAX);
         let voters: Vec<Voter<'_>> = servers
             .iter()
             .map(|(name, (about, runs))| Voter {
@@ -41,6 +47,8 @@ pub(super) async fn consult(
                 runs: *runs,
                 serves: about.serving,
                 is_sender: about.sender == subject.sender,
+                verifies_outcomes: about.verifies_outcomes,
+                is_absentee: absentees.contains(now, name, &subject),
             })
             .collect();
         let stored = session.read(&path).await?;
@@ -80,7 +88,12 @@ pub(super) async fn consult(
             Tally::Awaited(other) if begun.elapsed() >= GIVE_UP => {
                 return Ok(Err(format!("{other} has not yet reported whether it has this error too")));
             }
-            Tally::Awaited(_) => sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await,
+            Tally::Awaited(other) => {
+                if begun.elapsed() >= DELAY {
+                    absentees.insert(now, other, &subject);
+                }
+                sleep((begun.elapsed() / 4).min(Duration::from_millis(200))).await;
+            }
         }
     }
 }

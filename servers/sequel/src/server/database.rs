@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumkv_zookeeper::{OperationError, Session};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::admission::{Admission, admit, connected, continues, found, trimmed};
@@ -15,7 +15,7 @@ use super::log::hold;
 use super::owner::Run;
 use super::servers::{differing_installations, list};
 use super::{AuditResult, Event, Status};
-use crate::core::ballot::BallotSubject;
+use crate::core::ballot::{Absentees, BallotSubject};
 use crate::core::request::Work;
 use crate::core::{Failure, Input, Outcome, Progress, Step};
 use crate::storage::postgres::Redefinitions;
@@ -51,11 +51,21 @@ pub(super) struct DatabaseTask<D> {
     interrupter: Option<Interrupter>,
     /// Whether a request since the last commit may have changed definitions.
     redefines: bool,
+    absentees: Absentees,
+    started: Instant,
 }
 
 impl<D: Database> DatabaseTask<D> {
-    pub(super) const fn new(database: D, context: TaskContext) -> Self {
-        Self { database, context, admitted: None, interrupter: None, redefines: false }
+    pub(super) fn new(database: D, context: TaskContext) -> Self {
+        Self {
+            database,
+            context,
+            admitted: None,
+            interrupter: None,
+            redefines: false,
+            absentees: Absentees::default(),
+            started: Instant::now(),
+        }
     }
 
     pub(super) async fn run(mut self) -> Option<String> {
@@ -139,7 +149,9 @@ impl<D: Database> DatabaseTask<D> {
         let TaskContext { session, root, name, .. } = &mut self.context;
         let shared = async {
             let session = connected(session).await.map_err(|error| error.to_string())?;
-            consult(&session, root, name, subject).await.map_err(|error| error.to_string())?
+            consult(&session, root, name, subject, &mut self.absentees, self.started)
+                .await
+                .map_err(|error| error.to_string())?
         };
         tokio::select! {
             shared = shared => Input::Consulted(shared),

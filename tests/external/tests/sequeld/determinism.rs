@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
 
-use super::operator::{Log, directly, sequeld, status, text, until};
+use super::operator::{Log, directly, sequeld, text};
 
 /// A server that replays has many requests in one transaction, where the others had one for each.
 #[test]
@@ -30,37 +30,6 @@ fn a_request_does_not_notice_those_that_share_its_transaction() -> Result<()> {
     assert_eq!(refused.code().code(), "3B001");
     servers.restart(1)?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (3, 3));
-    Ok(())
-}
-
-#[test]
-fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> Result<()> {
-    let mut servers = Servers::start(3, Kind::Postgres)?;
-    let log = Log::open(&servers)?;
-    log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    until("all serve", || Ok(status(&servers)?.matches("serves").count() == 3))?;
-    // One server that has executed a write outweighs two that cannot.
-    directly(&servers, 0, "CREATE ROLE clerk")?;
-    log.execute(&servers, 0, "GRANT SELECT ON t TO clerk; INSERT INTO t VALUES (1)")?;
-    let reason = "role \"clerk\" does not exist (42704); server0 has no such error";
-    until("the others say what they lack", || Ok(status(&servers)?.matches(reason).count() == 2))?;
-    let shown = status(&servers)?;
-    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
-    let skipped =
-        sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.unwrap_or_default()])?;
-    ensure!(text(&skipped).contains("server0 has executed it"), "{}", text(&skipped));
-    for at in 1..3 {
-        directly(&servers, at, "CREATE ROLE clerk")?;
-        until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 1)))?;
-    }
-
-    let misspelt = "INSERT INTO t VALUES (2); GRANT SELECT ON t TO clark";
-    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
-    servers.kill(2)?;
-    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
-    log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
-    servers.restart(2)?;
-    assert_eq!((log.rows(&servers, 1)?, log.rows(&servers, 2)?), (2, 2));
     Ok(())
 }
 

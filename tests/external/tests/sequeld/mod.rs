@@ -1,6 +1,7 @@
 //! `sequeld` with real databases.
 
 mod applier;
+mod ballots;
 mod chaos;
 mod clients;
 mod clients_sqlx;

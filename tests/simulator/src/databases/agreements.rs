@@ -6,7 +6,8 @@ use quorumkv_sequel::core::{Hold, Input};
 use super::servers::Server;
 use super::world::{Event, World};
 
-/// The number of polls after which a ballot is overdue, and after which the server gives up.
+/// The number of polls after which a ballot is delayed, after which it is overdue, and after which the server gives up.
+const DELAYED_POLLS: u32 = 3;
 const OVERDUE_POLLS: u32 = 10;
 const GIVE_UP: u32 = 30;
 
@@ -15,10 +16,14 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 impl World {
     /// A server votes that a request has failed, and counts the votes.
     pub(super) fn consult(&mut self, id: usize, connection: u64, subject: BallotSubject, looks: u32) {
+        let now = self.now.cast_signed();
+        let absentees = &self.servers[id].process.as_ref().expect("only a running server votes").absentees;
         let voter = |(other, server): (usize, &Server)| Voter {
             name: NAMES[other],
             position: if other == id { subject.position } else { server.reached },
             is_sender: server.process.as_ref().is_some_and(|process| process.core.sender() == subject.sender),
+            verifies_outcomes: true,
+            is_absentee: absentees.contains(now, NAMES[other], &subject),
             runs: server.process.is_some(),
             serves: server.process.as_ref().is_some_and(|process| process.core.is_serving()),
         };
@@ -30,7 +35,10 @@ impl World {
                 ballot.agreed = true;
                 self.feed_core(id, Input::Consulted(Ok(())));
             }
-            Tally::Awaited(_) if looks < GIVE_UP => {
+            Tally::Awaited(other) if looks < GIVE_UP => {
+                if let Some(process) = self.servers[id].process.as_mut().filter(|_| looks >= DELAYED_POLLS) {
+                    process.absentees.insert(now, other, &subject);
+                }
                 self.schedule(5_000, Event::Consult { id, connection, subject, looks: looks + 1 });
             }
             tally => self.feed_core(id, Input::Consulted(Err(format!("{tally:?}")))),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumkv_sequel::core::ballot::Absentees;
 use quorumkv_sequel::core::numbering::{Attempt, Numbering};
 use quorumkv_sequel::core::{Core, Failure, Input, Outcome, Output, Step, Ticket};
 
@@ -38,6 +39,7 @@ pub(super) struct Process {
     pub(super) core: Core,
     session: Option<Session>,
     pub(super) numbering: Numbering,
+    pub(super) absentees: Absentees,
     /// The connection to the database.
     connection: Option<u64>,
     /// Whether the last submitted step commits an executed transaction.
@@ -109,6 +111,7 @@ impl World {
             core: Core::new(sender),
             session: None,
             numbering: Numbering::new(self.log.counter_end),
+            absentees: Absentees::default(),
             connection: None,
             is_committing: false,
             calls: BTreeMap::new(),
