@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use futures::future::OptionFuture;
@@ -17,7 +18,7 @@ use super::connection::{CLOSE_TIMEOUT, Front, REPLAY_WAIT};
 use super::locks::{self, Agent, Job};
 use super::session::Session;
 use super::startup;
-use super::turns::{self, Command, Slot};
+use super::turns::{self, Command, Slot, TurnLimits};
 use super::waiting::cancellation;
 use crate::core::request::Request;
 use crate::core::{Answer, Reply};
@@ -147,7 +148,8 @@ impl Pump<'_> {
         loop {
             if let Some(agent) = self.agent {
                 self.job.follow(agent, self.session);
-                agent.settle(self.session).await?;
+                let limits = self.limits();
+                self.turn.limit(limits, agent.settle(self.session)).await??;
             }
             self.take_messages().await?;
             if let Some(command) = self.session.turn_command.take() {
@@ -179,6 +181,10 @@ impl Pump<'_> {
             };
             self.session.on_answer(answer);
         }
+    }
+
+    fn limits(&self) -> TurnLimits {
+        self.session.settings.turn_limits.unwrap_or_default()
     }
 
     /// Passes the client's buffered messages to the session, as far as that is ready for them.
@@ -216,7 +222,8 @@ impl Pump<'_> {
             Command::Fill(script) => {
                 if let Some(agent) = self.agent {
                     agent.before_commit(self.session).await?;
-                    if let Err(error) = agent.check_bypassed(self.session, &script).await {
+                    let (limits, check) = (self.limits(), agent.check_bypassed(self.session, &script));
+                    if let Err(error) = self.turn.limit(limits, check).await? {
                         self.turn = Slot::Empty;
                         self.session.refuse_fill(&error);
                         return Ok(());
@@ -270,7 +277,9 @@ impl Pump<'_> {
         tokio::select! {
             // Send a pending query before polling anything else, unless the session has lost its locks.
             biased;
-            due = self.job.run(self.agent, &mut session.locks, works_in_turn) => due?.end_local_wait(session).await,
+            due = self.job.run(self.agent, &mut session.locks, works_in_turn) => {
+                turn.limit(limits, due?.end_local_wait(session)).await?;
+            }
             // The database may have to send responses before it can read more.
             sent = database.write.send(&mut session.to_database), if has_output => sent?,
             event = turn.event(limits, awaits_client), if turn.is_held() || awaits_turn => {
@@ -302,10 +311,13 @@ impl Pump<'_> {
             turns::Event::Granted(grant) => self.session.on_grant(grant),
             turns::Event::Refused(answer) => self.session.on_no_turn(answer),
             turns::Event::Tick => {
+                // The turn may be granted while the database hangs, and its timer would not start.
+                let limit =
+                    Some(self.limits().total).filter(|limit| !limit.is_zero()).unwrap_or(Duration::MAX);
                 if let Slot::Waiting(_, queued) = &mut self.turn {
-                    self.front
-                        .supervise(self.session, (&mut self.database, &mut self.answers), queued)
-                        .await?;
+                    let database = (&mut self.database, &mut self.answers);
+                    let check = timeout(limit, self.front.supervise(self.session, database, queued));
+                    check.await.map_err(|_| turns::unanswered(limit))??;
                 }
             }
             turns::Event::Ended(error) => {

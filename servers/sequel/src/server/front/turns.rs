@@ -109,6 +109,19 @@ impl<'a> Slot<'a> {
         }
     }
 
+    /// Awaits work that needs the database. That may hang, so the limit of a held turn applies meanwhile.
+    pub(super) async fn limit<T>(
+        &mut self,
+        limits: TurnLimits,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Message> {
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            Event::Ended(error) = self.event(limits, false), if self.is_held() => Err(error),
+        }
+    }
+
     /// Waits for the next event. `is_idle` says whether the session waits for its client. This is cancel-safe.
     pub(super) async fn event(&mut self, limits: TurnLimits, is_idle: bool) -> Event {
         let event = match self {
@@ -143,6 +156,16 @@ impl<'a> Slot<'a> {
         *self = Self::Empty;
         event
     }
+}
+
+/// The error of a session whose database has not answered while its turn may have begun.
+pub(super) fn unanswered(limit: Duration) -> Message {
+    let limit = humantime::format_duration(limit);
+    Message::error(
+        "25P04",
+        format!("terminating connection because its database has not answered for {limit}"),
+    )
+    .hint("Nothing was written. Retry on another server.")
 }
 
 fn overdue(limit: Duration) -> Message {

@@ -85,6 +85,12 @@ impl LockMonitor {
         Ok(!self.run(process, None, query).await?.is_empty())
     }
 
+    /// Returns when the database has answered a query, or failed to.
+    pub(crate) async fn ping(&self) {
+        // No session has this process id, so no answer is removed.
+        let _ = self.run(0, None, "SELECT 1".to_owned()).await;
+    }
+
     /// Removes the last answer to a session that has ended. If the queue is full, it stays, and blocks nobody.
     pub(crate) fn forget(&self, process: i32) {
         let (query, reply) = ("SELECT 1".to_owned(), oneshot::channel().0);

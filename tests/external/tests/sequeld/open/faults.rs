@@ -6,10 +6,10 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 use super::super::operator::{Log, status, until};
 use super::{answer, converse, ensure_values, holder, start};
 
-const NO_LIMIT: &[&str] = &["--turn-idle-timeout", "0s"];
+pub(super) const NO_LIMIT: &[&str] = &["--turn-idle-timeout", "0s"];
 
 /// A write that has to wait for the end of the turn.
-fn write(log: &Log, servers: &Servers, at: usize) -> Result<()> {
+pub(super) fn write(log: &Log, servers: &Servers, at: usize) -> Result<()> {
     converse(log, &log.client(servers, at)?, &[("INSERT INTO t (v) VALUES ('next')", "")]);
     Ok(())
 }

@@ -3,6 +3,7 @@
 mod applications;
 mod drivers;
 mod faults;
+mod hangs;
 mod migrations;
 mod rules;
 

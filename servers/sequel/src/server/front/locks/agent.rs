@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -26,6 +26,9 @@ const MAX_WAIT_IN_TURN: Duration = Duration::from_secs(2);
 
 /// The interval at which an answer is given again, since the monitor's connection may have been lost with it.
 const ANSWER_AGAIN: Duration = Duration::from_secs(1);
+
+/// How long the database may hang while a session has a lock of which its client does not know yet.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const NO_ZOOKEEPER: &str = "there is no connection to ZooKeeper";
 
@@ -46,6 +49,7 @@ pub(in crate::server::front) struct Job<'a> {
     question: Option<Question>,
     verdict: Option<BoxFuture<'a, Verdict>>,
     answer: Option<BoxFuture<'a, Message>>,
+    watchdog: Option<BoxFuture<'a, Message>>,
 }
 
 /// What a session can do about a lock that is taken.
@@ -203,6 +207,17 @@ impl<'a> Agent<'a> {
         Ok(Verdict::Answer(true))
     }
 
+    /// Returns only if the database hangs while the session has a lock, which other servers' clients may await.
+    async fn database_hangs(&self) -> Message {
+        loop {
+            sleep(ANSWER_AGAIN).await;
+            if !self.client.held().is_empty() && timeout(DATABASE_TIMEOUT, self.monitor.ping()).await.is_err()
+            {
+                return errors::hung(DATABASE_TIMEOUT);
+            }
+        }
+    }
+
     /// Returns only if the answer cannot be given.
     async fn answer(&self, id: i32, signal: Signal) -> Message {
         self.has_answered.store(true, Ordering::Relaxed);
@@ -243,7 +258,8 @@ impl<'a> Job<'a> {
             agent.decide(question, stance, position).await.unwrap_or_else(Verdict::Fail)
         };
         let verdict = locks.question.map(|question| decide(question).boxed());
-        *self = Self { question: locks.question, verdict, answer: None };
+        let watchdog = locks.question.map(|_| agent.database_hangs().boxed());
+        *self = Self { question: locks.question, verdict, answer: None, watchdog };
     }
 
     /// Does the work, until [`Agent::end_local_wait`] is due. An error ends the session. This is cancel-safe.
@@ -280,6 +296,7 @@ impl<'a> Job<'a> {
             biased;
             () = agent.client.lost() => Err(errors::lost()),
             error = work => Err(error),
+            Some(error) = OptionFuture::from(self.watchdog.as_mut()) => Err(error),
             () = sleep(MAX_WAIT_IN_TURN), if is_in_turn => Ok(agent),
         }
     }

@@ -1,6 +1,7 @@
 //! The errors of locks.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use super::calls::MAX_CALLS;
 use crate::core::Answer;
@@ -22,6 +23,14 @@ pub(super) fn fatal(error: Message) -> Message {
 pub(super) fn lost() -> Message {
     Message::error("08006", "terminating connection because its advisory locks are lost")
         .hint("This server was cut off from ZooKeeper. Reconnect, and take the locks again.")
+}
+
+pub(super) fn hung(time: Duration) -> Message {
+    Message::error(
+        "08006",
+        format!("terminating connection because its database has not answered for {time:?}"),
+    )
+    .hint("Its advisory locks are released. Connect to another server, and take them again.")
 }
 
 /// Replaces the error of a wrapper that the applier has called outside of a turn.
