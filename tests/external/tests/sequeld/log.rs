@@ -1,4 +1,4 @@
-//! The log with PostgreSQL: clocks that disagree, two servers on one database, and copies.
+//! The log with PostgreSQL: clocks that disagree, the first start, two servers on one database, and copies.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -35,6 +35,21 @@ fn time_is_monotonic_despite_clock_skew() -> Result<()> {
     ensure!(compared.status.success(), "{}", text(&compared));
 
     Ok(())
+}
+
+#[test]
+fn the_first_server_of_a_log_may_start_before_its_postgresql() -> Result<()> {
+    let mut servers = Servers::start(1, Kind::Postgres)?;
+    servers.kill(0)?;
+    servers.zookeeper.push_str("/other");
+    let postgres = servers.servers[0].postgres.as_mut().context("PostgreSQL")?;
+    postgres.create_database("new")?;
+    postgres.kill();
+    servers.servers[0].address = Some(postgres.url("new"));
+    servers.spawn(0)?;
+    until("the server is stuck", || Ok(servers.log(0).matches("the database is not available").count() > 4))?;
+    servers.servers[0].postgres.as_mut().context("PostgreSQL")?.restart()?;
+    servers.wait_until_serving(0)
 }
 
 #[test]

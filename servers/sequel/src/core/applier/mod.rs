@@ -252,10 +252,11 @@ impl Applier {
     /// Begins a transaction if there is work.
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
-        let is_behind = durable && self.durable < self.progress.position;
+        // Only a commit ends being stuck. A stuck server appends nothing, so an empty log would never cause one.
+        let must_sync = durable && (self.durable < self.progress.position || self.is_stuck());
         let has_requests = !self.queue.is_empty() && !self.is_blocked_by_turn();
         if !matches!(self.state, State::Idle)
-            || !(has_requests || is_behind || self.must_restore())
+            || !(has_requests || must_sync || self.must_restore())
             || self.holds(self.progress.position)
             || self.turns.held.as_ref().is_some_and(Held::is_granted)
             // Without ZooKeeper, a write could not commit.
