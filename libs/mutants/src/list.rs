@@ -452,6 +452,8 @@ mutants! {
     ResultsNotReproduced,
     /// Sequences that a session has advanced in its turn are not set back.
     TurnAdvancesSequences,
+    /// A server that is stuck commits nothing while the log is empty, and so never recovers.
+    StuckOnEmptyLog,
     /// A turn is granted while sequences are ahead of their committed values.
     GrantsBeforeRestore,
     /// The session of an aborted turn is not evicted.

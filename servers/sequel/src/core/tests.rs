@@ -1,3 +1,4 @@
+mod outages;
 mod outcomes;
 mod replay;
 
@@ -247,28 +248,6 @@ fn a_database_that_lost_commits_catches_up_before_clients_are_served() {
     assert!(outputs.iter().any(|output| matches!(output, Output::Read(0))), "{outputs:?}");
     assert_eq!(core.position(), 0);
     assert!(!core.is_serving());
-}
-
-#[test]
-fn a_server_serves_after_a_long_outage_of_its_database_even_if_the_log_is_empty() {
-    for position in [0, 5] {
-        let mut core = Core::new(ME);
-        let mut outputs = core.handle(0, Input::LogConnected);
-        let mut now = 0;
-        for _ in 0..4 {
-            assert!(matches!(outputs[..], [Output::Open]), "{outputs:?}");
-            core.handle(now, Input::Unopened("it is down".to_owned()));
-            now += 1_000_000;
-            outputs = core.handle(now, Input::Tick);
-        }
-        let outputs = core.handle(now, Input::Opened(Progress { position, ..Progress::default() }));
-        assert_eq!(steps(&outputs), format!("begin, finish {position}-{position} with 0 names, commit"));
-        let committed = Outcome { steps: 0, results: Vec::new(), failure: None };
-        assert_eq!(created(&core.handle(now, Input::Ran(committed))), [1]);
-        let number = i32::try_from(position).unwrap();
-        assert!(has_served(&core.handle(now, Input::Appended { batch: 1, number })));
-        assert_eq!(core.trouble(), None);
-    }
 }
 
 #[test]

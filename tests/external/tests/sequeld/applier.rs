@@ -89,6 +89,30 @@ async fn a_transaction_is_atomic_deterministic_and_checks_its_position() -> Resu
     Ok(())
 }
 
+/// After a long outage, each attempt of a write follows a reconnection and a transaction without requests.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_learns_from_the_first_attempt_although_a_sync_precedes_it() -> Result<()> {
+    let server = Postgres::start(&["fsync=off"])?;
+    server.create_database("shop")?;
+    let mut applier = Applier::new(Address::parse(&server.url("shop"))?, "sequeld test".to_owned());
+    applier.connect().await?;
+    applier.adopt("log 1").await?;
+    let run = execute(0, "CREATE PROCEDURE run(text) LANGUAGE plpgsql AS $$BEGIN EXECUTE $1; END$$");
+    assert_eq!(applier.run([&[BEGIN, run], &finish(0, 1)[..]].concat()).await.failure, None);
+    let mut attempt = async |sql: &str| -> Result<Outcome> {
+        applier.connect().await?;
+        applier.progress().await?;
+        assert_eq!(applier.run([&[BEGIN], &finish(1, 1)[..]].concat()).await.failure, None);
+        let call = execute(1, &format!("CALL run('{sql}')"));
+        Ok(applier.run([&[BEGIN, call], &finish(1, 2)[..]].concat()).await)
+    };
+    assert_eq!(attempt("EXECUTE missing").await?.failure, Some(Failure::Repeat));
+    let retry = attempt("EXECUTE missing").await?;
+    assert!(matches!(&retry.failure, Some(Failure::Error { code, .. }) if code == "26000"), "{retry:?}");
+    assert_eq!(attempt("DEALLOCATE ALL").await?.failure, None);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_database_may_belong_to_an_ordinary_role() -> Result<()> {
     let server = Postgres::start(&["fsync=off"])?;

@@ -58,7 +58,7 @@ impl Applier {
             }
             Failure::Misplaced => self.state = State::Closed(now),
             Failure::Lost(reason) => {
-                self.isolate_until = transaction.end.position;
+                self.isolate_after_fault(&transaction);
                 if transaction.is_finishing() {
                     self.in_doubt = Some(*transaction);
                 }
@@ -120,11 +120,18 @@ impl Applier {
         outputs: &mut Vec<Output>,
     ) {
         self.trouble = Some(reason);
-        self.isolate_until = transaction.end.position;
+        self.isolate_after_fault(&transaction);
         // A request may have left the transaction read-only, which releasing its savepoint reverts.
         self.savepoint_transactions = self.savepoint_transactions.max(1);
         let later = self.next_retry(now);
         self.undo(later, transaction, outputs);
+    }
+
+    /// A failed sync leaves the earlier bound, or the next one would count as the recovery from a failed write.
+    const fn isolate_after_fault(&mut self, transaction: &Transaction) {
+        if transaction.requests() > 0 {
+            self.isolate_until = transaction.end.position;
+        }
     }
 
     /// Rolls a transaction back, and retries it at the time `until`.

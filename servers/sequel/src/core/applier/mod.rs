@@ -252,8 +252,9 @@ impl Applier {
     /// Begins a transaction if there is work.
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
-        // Only a commit ends being stuck. A stuck server appends nothing, so an empty log would never cause one.
-        let must_sync = durable && (self.durable < self.progress.position || self.is_stuck());
+        // A stuck server needs a commit to recover, but forms no new batches, and the log may be empty.
+        let is_stuck = mutant!(StuckOnEmptyLog => false, else self.is_stuck());
+        let must_sync = durable && (self.durable < self.progress.position || is_stuck);
         let has_requests = !self.queue.is_empty() && !self.is_blocked_by_turn();
         if !matches!(self.state, State::Idle)
             || !(has_requests || must_sync || self.must_restore())
@@ -382,7 +383,10 @@ impl Applier {
         self.progress.senders.extend(senders);
         self.unstored.clear();
         self.restore = false;
-        self.savepoint_transactions = self.savepoint_transactions.saturating_sub(1);
+        // After a long outage, a sync precedes every retry, and must not use up the savepoints that it needs.
+        if transaction.requests() > 0 {
+            self.savepoint_transactions = self.savepoint_transactions.saturating_sub(1);
+        }
         self.in_doubt = None;
         self.records.advance(self.stored, outputs);
         self.diverged = self.diverged.filter(|position| self.stored <= *position);

@@ -46,7 +46,8 @@ pub struct Applier {
     /// Whether a statement was cancelled. A request may have set a timeout, which is then cleared after each
     /// of its statements.
     was_cancelled: bool,
-    /// Whether a prepared statement was missing since the last commit: a request may have run `DEALLOCATE`.
+    /// Whether a prepared statement was missing since a request was last committed. A request may have run
+    /// `DEALLOCATE`.
     has_lost_prepared: bool,
     durable: bool,
     /// Whether each request of the transaction has a savepoint.

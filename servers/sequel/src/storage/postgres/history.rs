@@ -68,6 +68,11 @@ impl History {
         self.began_fresh
     }
 
+    /// Whether the current transaction executes any request.
+    pub(super) const fn has_requests(&self) -> bool {
+        self.positions.is_some()
+    }
+
     /// Whether the current transaction has the same outcomes everywhere, even if it changes definitions.
     pub(super) fn may_redefine(&self) -> bool {
         self.began_fresh && self.positions.is_none_or(|(first, last)| first == last)

@@ -30,8 +30,11 @@ impl Applier {
                     self.history.note(answer.is_some_and(|value| value[..] == [1]));
                 }
                 Step::Commit => {
-                    // The next session has all statements again.
-                    self.history.note(std::mem::take(&mut self.has_lost_prepared));
+                    // A sync may come between a failed attempt and the retry that depends on this flag.
+                    if self.history.has_requests() {
+                        // The next session has all statements again.
+                        self.history.note(std::mem::take(&mut self.has_lost_prepared));
+                    }
                     if self.history.has_redefined() {
                         self.redefinitions.add();
                     }
