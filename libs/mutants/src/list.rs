@@ -292,6 +292,8 @@ mutants! {
     SyncAnsweredAtOnce,
     /// A client that moves from another server is served before the move is logged.
     ResumesInThePast,
+    /// A server accepts writes over a client's earlier connection while it resumes the session on a new one.
+    AbandonedConnectionWrites,
     /// A client is told of the expiry of its session before that is committed.
     ExpiryReportedEarly,
     /// Requests to the last leader are not sent again.

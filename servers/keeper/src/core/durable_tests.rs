@@ -54,9 +54,9 @@ fn a_closing_session_is_neither_resumed_nor_reported_as_expired() {
     let again = harness.open(2);
     harness.connect(again, session, &[7; 16]);
     assert!(harness.take(again).is_empty(), "a crash would revive the session");
-    assert_eq!(harness.closed, [again]);
+    assert_eq!(harness.closed, [me, again], "a reconnection replaces the earlier connection");
     harness.durable();
-    assert_eq!((harness.packets(me), &harness.closed), (vec![ok(1)], &vec![again, me]));
+    assert_eq!(harness.packets(me), []);
     let later = harness.open(3);
     harness.connect(later, session, &[7; 16]);
     assert_eq!(harness.connect_response(later), (0, 0));

@@ -107,6 +107,8 @@ pub struct Keeper {
     is_partitioned: bool,
     /// The connection of each session that this server owns.
     attached: HashMap<i64, ConnectionId>,
+    /// The connection that is resuming each session, by its id and the password that the client has presented.
+    resuming: HashMap<(i64, [u8; 16]), ConnectionId>,
     watches: Watches,
     connections: HashMap<ConnectionId, Connection>,
     disk_full: bool,
@@ -159,6 +161,7 @@ impl Keeper {
             leaderless_since_ms: Some(now.steady_ms),
             is_partitioned: false,
             attached: HashMap::new(),
+            resuming: HashMap::new(),
             watches: Watches::default(),
             connections: HashMap::new(),
             disk_full: false,
@@ -341,16 +344,19 @@ impl Keeper {
         if self.settings.is_audited {
             self.notices.extend(connection.audit_unanswered(&mut self.audit_details));
         }
-        if let Some(session) = connection.session() {
-            self.detach(session, id);
-        }
+        self.detach(id, connection.phase);
         self.watches.remove_watcher(id);
         self.full.remove(&id);
     }
 
-    fn detach(&mut self, session: i64, id: ConnectionId) {
-        if self.attached.get(&session) == Some(&id) {
-            self.attached.remove(&session);
+    /// Separates a connection that ends in this phase from its session.
+    fn detach(&mut self, id: ConnectionId, phase: Phase) {
+        match phase {
+            Phase::Attached(session) if self.attached.get(&session) == Some(&id) => {
+                self.attached.remove(&session);
+            }
+            Phase::Resuming(params) => self.end_resuming(id, params),
+            Phase::Attached(_) | Phase::New | Phase::ReadOnly | Phase::Closing => {}
         }
     }
 
@@ -359,8 +365,7 @@ impl Keeper {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match std::mem::replace(&mut connection.phase, Phase::Closing) {
             Phase::Closing => return,
-            Phase::Attached(session) => self.detach(session, id),
-            Phase::New | Phase::Resuming(_) | Phase::ReadOnly => {}
+            phase => self.detach(id, phase),
         }
         if let Some(connection) = self.connections.get_mut(&id) {
             if self.settings.is_audited {

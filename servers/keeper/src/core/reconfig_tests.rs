@@ -18,7 +18,7 @@ fn members(numbers: &[u64]) -> Configuration {
 }
 
 impl Harness {
-    fn of_two() -> (Self, ConnectionId) {
+    pub(super) fn of_two() -> (Self, ConnectionId) {
         let mut harness = Self::with(State::first(members(&[1, 2])));
         harness.keeper.settings.configuration = Some(LIST.into());
         harness.keeper.settings.super_digest = Some(digest("super:secret"));

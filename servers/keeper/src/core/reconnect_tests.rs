@@ -92,6 +92,52 @@ fn requests_on_a_replaced_connection_are_never_executed() {
 }
 
 #[test]
+fn in_an_ensemble_a_connection_is_replaced_before_the_resumption_is_committed() {
+    let (mut harness, _) = Harness::of_two();
+    let (first, session) = harness.client(2);
+    let second = harness.open(3);
+    harness.connect(second, session, &[7; 16]);
+    harness.create(first, 1, "/late", 0);
+    harness.durable();
+    assert_eq!(harness.connect_response(second).1, session);
+    harness.watch(second, 1, op::EXISTS, "/late");
+    assert_eq!(harness.packets(second), [failed(1, ErrorCode::NoNode)]);
+    assert_eq!(harness.closed, [first]);
+}
+
+/// Otherwise it would be attached for a while, and its writes would follow the later resumption in the log.
+#[test]
+fn a_connection_that_still_resumes_its_session_is_replaced_too() {
+    let (mut harness, _) = Harness::of_two();
+    let (first, session) = harness.client(2);
+    let [second, third] = [3, 4].map(|number| harness.open(number));
+    harness.connect(second, session, &[7; 16]);
+    harness.connect(third, session, &[7; 16]);
+    assert_eq!(harness.closed, [first, second]);
+    harness.durable();
+    assert!(harness.take(second).is_empty());
+    assert_eq!(harness.connect_response(third).1, session);
+    assert!(harness.keeper.resuming.is_empty());
+}
+
+#[test]
+fn a_wrong_password_replaces_no_connection() {
+    let (mut harness, _) = Harness::of_two();
+    let (first, session) = harness.client(2);
+    let [stranger, second] = [3, 4].map(|number| harness.open(number));
+    harness.connect(stranger, session, &[8; 16]);
+    assert_eq!(harness.closed, []);
+    harness.input(Input::Closed { connection: stranger });
+    assert!(harness.keeper.resuming.is_empty());
+    harness.connect(second, session, &[7; 16]);
+    let stranger = harness.open(5);
+    harness.connect(stranger, session, &[8; 16]);
+    harness.durable();
+    assert_eq!(harness.connect_response(second).1, session);
+    assert_eq!(harness.closed, [first]);
+}
+
+#[test]
 fn restored_watches_fire_for_the_sessions_own_writes() {
     let mut harness = Harness::new();
     let (first, session) = harness.client(1);

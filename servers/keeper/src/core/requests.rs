@@ -90,6 +90,7 @@ impl Keeper {
         let Ok(password) = request.password[..].try_into() else { return self.report_expired(id, session) };
         let params = SessionParams { session, timeout_ms, password };
         connection.phase = Phase::Resuming(params);
+        self.supersede_connections(id, params);
         self.submit_resume(id, params);
     }
 

@@ -12,6 +12,31 @@ use super::{ConnectionId, Keeper, Notice};
 use crate::wire::ConnectResponse;
 
 impl Keeper {
+    /// Closes this server's earlier connections of a session that `id` is about to resume.
+    ///
+    /// The leader knows which server owns a session, but not which connection. It would execute their requests
+    /// after the resumption, although the client may have read since, or written through another server.
+    pub(super) fn supersede_connections(&mut self, id: ConnectionId, params: SessionParams) {
+        let resuming = self.resuming.insert((params.session, params.password), id);
+        let attached = self.attached.get(&params.session).copied().filter(|_| self.knows_session(params));
+        for earlier in resuming.into_iter().chain(attached) {
+            mutant!(AbandonedConnectionWrites => (), else self.close_connection(earlier));
+        }
+    }
+
+    /// Forgets a connection that no longer waits for its session.
+    pub(super) fn end_resuming(&mut self, id: ConnectionId, params: SessionParams) {
+        let key = (params.session, params.password);
+        if self.resuming.get(&key) == Some(&id) {
+            self.resuming.remove(&key);
+        }
+    }
+
+    /// Whether the tree has this session, with this password.
+    fn knows_session(&self, params: SessionParams) -> bool {
+        self.state.tree.session(params.session).is_some_and(|known| known.password == params.password)
+    }
+
     /// Handles the leader's decision. Transactions up to `after` may contain requests of the session.
     pub(super) fn resumed(&mut self, id: ConnectionId, params: SessionParams, is_alive: bool, after: i64) {
         let Some(connection) = self.connections.get(&id) else { return };
@@ -30,7 +55,7 @@ impl Keeper {
     /// Checks the leader's refusal against an up-to-date tree. If the session still exists, the client has to
     /// ask again.
     pub(super) fn verify_refusal(&mut self, id: ConnectionId, params: SessionParams) {
-        if self.state.tree.session(params.session).is_some_and(|known| known.password == params.password) {
+        if self.knows_session(params) {
             self.close_connection(id);
         } else {
             self.report_expired(id, params.session);
@@ -59,6 +84,7 @@ impl Keeper {
         connection.read_barrier = after;
         connection.connect_reply(&ConnectResponse { timeout_ms, session, password, read_only });
         connection.mark(id, &mut self.dirty);
+        self.end_resuming(id, params);
         if let Some(before) = self.attached.insert(session, id) {
             self.close_connection(before);
         }
