@@ -183,6 +183,9 @@ impl World {
         if !client.is_connected {
             return;
         }
+        if client.may_write() && !client.ends() {
+            self.history.expect_not_closed(name, client.session);
+        }
         if now - client.sent_at > client.timeout_us / 3 {
             client.sent_at = now;
             let ping = packet(|encoder| {

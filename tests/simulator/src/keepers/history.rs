@@ -1,6 +1,6 @@
 //! The history that the log of an ensemble records, in its order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorumkv_keeper::core::txn::{Change, LoggedTxn};
@@ -25,6 +25,8 @@ pub(super) struct History {
     changes: Vec<i64>,
     /// The passwords of the sessions that are not closed.
     sessions: BTreeMap<i64, [u8; 16]>,
+    /// The sessions whose close is committed.
+    closed: BTreeSet<i64>,
     /// The members.
     pub(super) members: Option<Configuration>,
     /// The highest zxid that was acknowledged to any client.
@@ -53,8 +55,14 @@ impl History {
             assert!(txn.zxid >= self.last_zxid + i64::from(is_new), "transactions have the order of the log");
             self.last_zxid = txn.zxid;
             match &txn.change {
-                Change::CreateSession { password, .. } => _ = self.sessions.insert(txn.session, *password),
-                Change::CloseSession { .. } => _ = self.sessions.remove(&txn.session),
+                Change::CreateSession { password, .. } => {
+                    self.sessions.insert(txn.session, *password);
+                    self.closed.remove(&txn.session);
+                }
+                Change::CloseSession { .. } => {
+                    self.sessions.remove(&txn.session);
+                    self.closed.insert(txn.session);
+                }
                 change => self.done(txn.zxid, change),
             }
         }
@@ -70,6 +78,7 @@ impl History {
         assert!(zxid > self.last_zxid, "a rescue begins at {zxid:#x}, but {:#x} was issued", self.last_zxid);
         self.entries.clear();
         self.sessions.clear();
+        self.closed.clear();
         self.last_zxid = zxid;
     }
 
@@ -114,6 +123,14 @@ impl History {
     pub(super) fn expect_closed(&self, session: i64, password: &[u8]) {
         let is_open = self.sessions.get(&session).is_some_and(|known| known == password);
         assert!(!is_open, "session {session:#x} is reported as expired, and is not closed");
+    }
+
+    /// Checks that a session on which a client relies has not expired.
+    pub(super) fn expect_not_closed(&self, client: usize, session: i64) {
+        assert!(
+            !self.closed.contains(&session),
+            "client {client} relies on the expired session {session:#x}"
+        );
     }
 
     /// The last change of the shared znode as of a transaction.

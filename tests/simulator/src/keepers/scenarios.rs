@@ -115,6 +115,11 @@ impl World {
     fn cut_off_follower(&mut self) {
         let followers = self.others(self.current_leader());
         let follower = followers[self.rng.usize(0..followers.len())];
+        if self.rng.bool() {
+            // A follower can answer pings by itself, unless they wait behind a write.
+            self.clients_are_idle = true;
+            self.run_until(self.now + STEP);
+        }
         self.isolate(follower);
         self.run_until(self.now + 5 * SECOND / 2);
         let is_there = |connection| {
