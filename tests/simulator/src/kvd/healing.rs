@@ -39,8 +39,9 @@ impl World {
         if self.plan.workload.is_some() {
             self.settle_applications();
         }
-        let is_quiescent =
-            |world: &Self, leader| world.is_quiescent(leader) && world.unlinked().next().is_none();
+        let is_quiescent = |world: &Self, leader| {
+            world.is_quiescent(leader) && world.unlinked().next().is_none() && world.now > world.delayed_until
+        };
         let mut leader = self.recover(is_quiescent);
         if self.plan.damages.is_some() {
             // A comparison in progress may still detect corruption that has since been overwritten.

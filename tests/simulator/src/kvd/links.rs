@@ -33,6 +33,9 @@ impl World {
             + if self.chance(far, 1000) { self.rng.u64(0..300_000) } else { 0 };
         match self.network.send(pair, id, way, self.now + delay) {
             Fate::Arrives(time) => {
+                if !self.healed {
+                    self.delayed_until = self.delayed_until.max(time);
+                }
                 if way == Way::Request && self.chance(self.plan.duplicated, 1000) {
                     let late = time - self.now + self.rng.u64(0..200_000);
                     self.schedule(late, Event::Arrival { pair, id, way, envelope: envelope.clone() });

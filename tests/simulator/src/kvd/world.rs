@@ -91,6 +91,8 @@ pub(crate) struct World {
     pub(crate) counter: u64,
     /// Whether the fault phase is over.
     pub(crate) healed: bool,
+    /// When the last message of the fault phase arrives. Until then, it delays those behind it.
+    pub(crate) delayed_until: u64,
     /// Whether clients have stopped issuing requests.
     pub(crate) clients_stopped: bool,
     events: Queue<Event>,
@@ -135,6 +137,7 @@ impl World {
             summary: Summary::default(),
             counter: 0,
             healed: false,
+            delayed_until: 0,
             clients_stopped: false,
             events: Queue::new(),
             away: BTreeSet::new(),
