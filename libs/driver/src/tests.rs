@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_protocol::client::NodeRole;
-use quorumkv_protocol::entry::{Entry, EvaluatedWrite as Write};
+use quorumkv_protocol::entry::{Body, Entry, EvaluatedWrite as Write, Reconfiguration};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::peer::{
     AppendReply, HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition,
@@ -310,4 +310,48 @@ fn a_leader_that_cannot_read_its_log_yields_to_a_voter_that_is_up_to_date() {
     assert!(!after_failed_reads(400, false).follows());
     let mut server = after_failed_reads(140, true);
     assert!(server.follows() && server.abstains());
+}
+
+#[test]
+fn a_candidate_that_adopts_a_log_without_its_promotion_steps_down() {
+    let leads_after_adopting = |keeps_promotion: bool| {
+        let mut server = Server::new(3);
+        let promoted = EntryId::new(EARLIER.epoch, Version::new(1));
+        let configuration = Configuration { id: promoted, ..server.machine.members.clone() };
+        let members = &mut server.machine.members;
+        members.learners.push(members.voters.remove(0));
+        let body = Body::Configure(Box::new(Reconfiguration { asked: None, configuration })).into();
+        let recovered: Recovered<Write> = Recovered {
+            promise: promoted.epoch,
+            epochs: vec![(promoted.epoch, promoted.version)],
+            last: promoted,
+            unapplied: vec![Arc::new(Entry { id: promoted, body })],
+            ..Recovered::fresh()
+        };
+        server.driver = Driver::new(NodeId::new(1), &recovered, members.clone());
+        let previous = if keeps_promotion { promoted } else { EntryId::ZERO };
+        let rival = EntryId::new(Epoch::new(1, NodeId::new(3)), previous.version.next());
+        server.driver.handle(server.at, Input::Elected { counter: EPOCH.counter() });
+        server.tick(2, true).unwrap();
+        for from in [3, 2] {
+            server.receive(
+                from,
+                VoteReply::Granted { epoch: EPOCH, last: rival, committed: Version::ZERO }.into(),
+            );
+        }
+        let entries = vec![Arc::new(Entry { id: rival, body: Body::Open.into() })];
+        server.receive(
+            3,
+            PeerMessage::PropagateReply(PropagateReply::Fetched { epoch: EPOCH, previous, entries }),
+        );
+        server.tick(2, true).unwrap();
+        assert_eq!(server.driver.replica.status().last.epoch, EPOCH, "it opens its epoch");
+        for from in [2, 3] {
+            let accepted = AppendReply::Accepted { epoch: EPOCH, durable: rival.version.next() };
+            server.receive(from, VoteReply::Write(accepted).into());
+        }
+        (server.machine.leads, !server.follows())
+    };
+    assert_eq!(leads_after_adopting(true), (true, true));
+    assert_eq!(leads_after_adopting(false), (false, false));
 }
