@@ -182,10 +182,6 @@ impl<S: StateMachine> Driver<S> {
         members.is_voter(self.me) && members.replacements.iter().all(|replacement| replacement.new != self.me)
     }
 
-    fn is_learner(&self) -> bool {
-        self.replica.configuration().is_learner(self.me)
-    }
-
     /// The leader, if that is another server.
     pub fn leader(&self) -> Option<NodeId> {
         self.replica.status().leader.filter(|&leader| leader != self.me)
@@ -290,12 +286,6 @@ fn end_barriers<S: StateMachine>(host: &mut impl Host<S>, replies: Vec<(Token, R
 pub(crate) fn on_notice<S: StateMachine>(host: &mut impl Host<S>, notice: &Notice) -> bool {
     host.on_notice(notice);
     let event = match *notice {
-        // The log that it has adopted lacks its own promotion, and a leader promotes only others.
-        Notice::Established { .. } if host.parts().0.is_learner() => {
-            let at = host.timestamp();
-            host.parts().0.handle(at, Input::StepDown);
-            return true;
-        }
         // A leader evaluates requests against all that was committed before its epoch.
         Notice::Established { epoch, .. } if host.parts().0.awaits_space() => {
             host.parts().0.elected = Some(epoch);

@@ -242,6 +242,8 @@ mutants! {
     DroppedConfigurationCounts,
     /// A membership change does not wait for the one before it.
     ChangesOverlap,
+    /// A candidate leads although the log that it has adopted lacks its promotion.
+    LearnerLeads,
     /// A node that has lost its disk comes back under its old identity.
     AmnesiacVotes,
 

@@ -373,6 +373,8 @@ pub enum StepDownReason {
     Requested,
     /// The leader was removed from the cluster.
     Removed,
+    /// The candidate is only a learner in the log that it has adopted.
+    Learner,
     /// The leader's state is damaged.
     Damaged,
 }

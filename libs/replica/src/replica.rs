@@ -147,6 +147,10 @@ impl<M: Machine> Replica<M> {
             && let Some(leader) = candidate.drive(&mut self.core, &mut self.puller)
         {
             self.role = Role::Leader(leader);
+            // The adopted log lacks this node's promotion, and a leader promotes only others.
+            if mutant!(LearnerLeads => false, else self.core.configuration().is_learner(self.core.me)) {
+                self.step_down(StepDownReason::Learner);
+            }
         }
         if let Role::Leader(leader) = &mut self.role
             && leader.drive(&mut self.core)

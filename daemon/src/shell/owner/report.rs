@@ -64,6 +64,9 @@ impl Owner {
             Notice::SteppedDown { epoch, reason: StepDownReason::Removed } => {
                 tracing::info!(%epoch, "stepped down: removed from the cluster");
             }
+            Notice::SteppedDown { epoch, reason: StepDownReason::Learner } => {
+                tracing::info!(%epoch, "stepped down: this node's promotion to a voter was not committed");
+            }
             Notice::SteppedDown { epoch, reason: StepDownReason::Damaged } => {
                 tracing::warn!(%epoch, "stepped down: the state is damaged");
             }

@@ -414,7 +414,11 @@ impl World {
             Notice::Following { .. }
             | Notice::Campaigning { .. }
             | Notice::SteppedDown {
-                reason: StepDownReason::Fenced { .. } | StepDownReason::Requested | StepDownReason::Damaged,
+                reason:
+                    StepDownReason::Fenced { .. }
+                    | StepDownReason::Requested
+                    | StepDownReason::Learner
+                    | StepDownReason::Damaged,
                 ..
             }
             | Notice::TooFarBehind { .. }

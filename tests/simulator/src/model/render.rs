@@ -332,6 +332,9 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::SteppedDown { epoch: of, reason: StepDownReason::Removed } => {
             format!("stepped down from {}: removed", epoch(*of))
         }
+        Notice::SteppedDown { epoch: of, reason: StepDownReason::Learner } => {
+            format!("stepped down from {}: it is a learner", epoch(*of))
+        }
         Notice::SteppedDown { epoch: of, reason: StepDownReason::Damaged } => {
             format!("stepped down from {}: its state is damaged", epoch(*of))
         }

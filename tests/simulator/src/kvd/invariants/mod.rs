@@ -264,6 +264,7 @@ impl Invariants {
     pub(crate) fn established(&mut self, id: NodeId, epoch: Epoch, now: u64, nodes: &BTreeMap<NodeId, Node>) {
         let knows_damage = nodes[&id].process.as_ref().is_some_and(Process::knows_damage);
         assert!(!knows_damage, "{id} leads with a state that it knows to be damaged");
+        assert!(!counting(id, nodes).is_learner(id), "{id} leads as a learner, which nobody will promote");
         self.promises.established(id, epoch);
         self.leases.established(epoch, now, nodes);
         leaders::check_holds_all(id, epoch, &nodes[&id], &self.commits);
