@@ -62,6 +62,8 @@ pub(crate) struct Process {
     pub(crate) recovered_bytes: usize,
     /// Whether its state was marked as damaged at the start of its last step.
     knew_damage: bool,
+    /// Whether a snapshot has replaced a corrupt state, and the replica has not been told yet.
+    pub(crate) replaced_corrupt: bool,
     /// The version of its last active configuration.
     configured: Version,
     /// The configurations active during its last step, oldest first.
@@ -168,6 +170,7 @@ impl World {
             backlog: Backlog::default(),
             recovered_bytes,
             knew_damage: false,
+            replaced_corrupt: false,
             configured: Version::ZERO,
             counted: Vec::new(),
             jobs: VecDeque::new(),
@@ -274,6 +277,7 @@ impl World {
             if let Input::Message { envelope, .. } = input {
                 self.invariants.receiving(id, process.replica.status().promise, envelope);
             }
+            process.replaced_corrupt &= !matches!(input, Input::Installed { .. });
             process.replica.handle(now, input.clone());
             if process.replica.configuration().id != process.counted[process.counted.len() - 1].id {
                 process.counted.push(process.replica.configuration().clone());
@@ -437,7 +441,8 @@ impl World {
             }
             Notice::Corruption { .. } => self.summary.corruptions += 1,
             Notice::Damaged(_) => {
-                assert!(process.store.borrow().is_corrupt, "{id} wrongly considers its state damaged");
+                let is_corrupt = process.store.borrow().is_corrupt || process.replaced_corrupt;
+                assert!(is_corrupt, "{id} wrongly considers its state damaged");
                 self.summary.quarantines += 1;
                 self.node(id).damaged = true;
             }

@@ -86,7 +86,7 @@ impl World {
                 let staged = process.staged.take().expect("a snapshot was stored before it is installed");
                 assert_eq!(staged.snapshot(), snapshot, "another snapshot was stored");
                 let store = process.store.borrow().restored(&staged);
-                *process.store.borrow_mut() = store.clone();
+                process.replaced_corrupt = process.store.replace(store.clone()).is_corrupt;
                 if let Some(hub) = &mut process.hub {
                     hub.installed(&store);
                 }
