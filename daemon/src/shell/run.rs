@@ -374,6 +374,7 @@ impl Start {
             last_input: Timestamp::ZERO,
             scaled: Instant::now(),
             inbox: Inbox::default(),
+            database: node.state().database(),
             broken: None,
             settings: node.state().settings(),
             maintenance: Maintenance::new(

@@ -28,8 +28,7 @@ impl Owner {
                 self.snapshots.close_all();
                 self.node.limits.snapshots.close_all();
                 if self.replica.status().damaged {
-                    let state = self.node.state().clone();
-                    let database = state.database();
+                    let (state, database) = (self.node.state().clone(), self.database);
                     self.node.tasks.spawn_blocking(move || {
                         if let Err(error) = state.mark_damaged(database) {
                             tracing::warn!("cannot record on the disk that the state is damaged: {error}");

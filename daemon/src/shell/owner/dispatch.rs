@@ -179,7 +179,10 @@ impl Owner {
             Done::LogRead { read, entries } => Input::LogRead { read, entries },
             Done::ChunkWritten { snapshot, next } => Input::ChunkWritten { snapshot, next },
             Done::ChunkRejected { snapshot } => Input::ChunkRejected { snapshot },
-            Done::Installed { snapshot } => Input::Installed { snapshot },
+            Done::Installed { snapshot } => {
+                self.database = self.node.state().database();
+                Input::Installed { snapshot }
+            }
             Done::Epoch(counter) => {
                 let action = self.election.on_epoch(counter, &self.replica.status());
                 return self.apply_election_action(action);

@@ -82,6 +82,8 @@ pub(super) struct Owner {
     pub(super) maintenance: Maintenance,
     /// The cluster's settings, as they were last reported.
     pub(super) settings: ClusterSettings,
+    /// The database that the replica takes for the state. A snapshot replaces it before the replica is told.
+    pub(super) database: u64,
     /// Why no more entries can be applied, until it is clear whether the state will be replaced.
     pub(super) broken: Option<String>,
     /// The configuration that removed this node.

@@ -85,6 +85,38 @@ async fn a_leader_with_corrupt_tables_steps_down_and_is_repaired() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn damage_after_a_repair_marks_the_new_state_on_the_disk() -> Result<()> {
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let leader = cluster.leader().await?;
+    let (follower, others) = ((leader + 1) % 3, [leader, (leader + 2) % 3]);
+    let load = Load::start(&cluster, "load", 8, VALUE_BYTES);
+    corrupt_rows(&cluster, follower).await?;
+    repaired(&cluster, follower, DamagedPart::State).await?;
+    let record = load.stop().await?;
+    wait_identical(&cluster).await?;
+
+    // Without the others, there is no repair.
+    cluster.stop(&others).await?;
+    let installed = database(cluster.data_dir(follower))?;
+    let marker = installed.with_extension("damaged");
+    ensure!(!marker.exists(), "the repaired state is marked as damaged");
+    let is_marked = async || -> Result<()> {
+        if marker.exists() {
+            return Ok(());
+        }
+        flip_marks(&installed)?;
+        bail!("{} is missing", marker.display())
+    };
+    wait_until(WAIT_TIMEOUT * 2, "the state is marked as damaged", is_marked).await?;
+    cluster.kill(follower)?;
+
+    cluster.restart(&[0, 1, 2]).await?;
+    record.verify(&wait_identical(&cluster).await?)?;
+    ensure!(database(cluster.data_dir(follower))? != installed, "the damaged state was kept");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_manifest_is_rewritten_without_another_node() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
@@ -210,14 +242,20 @@ async fn corrupt_marks(cluster: &Cluster, i: usize) -> Result<()> {
         if cluster.status(i).await?.damage.is_some() {
             return Ok(());
         }
-        for table in files(&database, "table")? {
-            if let Some(at) = memmem::find(&fs::read(&table)?, MARK.as_bytes()) {
-                flip(&table, at as u64)?;
-            }
-        }
+        flip_marks(&database)?;
         bail!("it has found nothing")
     };
     Ok(wait_until(WAIT_TIMEOUT * 2, &format!("node {i} finds the damage"), is_noticed).await?)
+}
+
+/// Changes the first [`MARK`] in each table.
+fn flip_marks(database: &Path) -> Result<()> {
+    for table in files(database, "table")? {
+        if let Some(at) = memmem::find(&fs::read(&table)?, MARK.as_bytes()) {
+            flip(&table, at as u64)?;
+        }
+    }
+    Ok(())
 }
 
 /// The directory of the database that is the state.
