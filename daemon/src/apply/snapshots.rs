@@ -204,9 +204,13 @@ impl SnapshotServer {
         self.open.lock().clear();
     }
 
-    /// Drops unused snapshots.
+    /// Drops unused snapshots, and those of a replaced database. That may have been damaged, and a read that was in
+    /// flight during [`Self::close_all`] puts its snapshot back.
     pub(crate) fn expire(&self) {
-        self.open.lock().retain(|_, snapshot| snapshot.used.elapsed() < IDLE_TIMEOUT);
+        let database = self.state.database();
+        self.open.lock().retain(|_, snapshot| {
+            snapshot.used.elapsed() < IDLE_TIMEOUT && snapshot.source.database() == database
+        });
     }
 }
 

@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 use quorumkv_disks::faulty::Disk;
 use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation};
 use quorumkv_protocol::{EntryId, Epoch};
-use quorumkv_state::Options;
+use quorumkv_state::{Options, Staging};
 
 use super::*;
 
@@ -71,6 +71,21 @@ fn a_restore_holds_the_log_while_it_advances_and_until_the_replica_has_caught_up
     assert_eq!((server.is_restoring(), server.oldest()), (true, Some(Version::new(15))));
     server.release(REPLICA);
     assert_eq!((server.is_restoring(), server.oldest()), (false, None));
+}
+
+#[test]
+fn a_snapshot_of_a_replaced_state_is_not_served() {
+    let ((server, _dir), (leader, _leader_dir)) = (server_of(15), server_of(16));
+    let first = server.chunk(REPLICA, None).expect("a chunk");
+    let resume = SnapshotPosition { cursor: first.next.expect("there is more"), ..first.position };
+
+    let source = SnapshotSource::open(&leader.state).expect("a source");
+    let mut staging = Staging::begin(&server.state, source.identity()).expect("begin");
+    staging.write(&source.chunk(b"", usize::MAX).expect("a chunk")).expect("write");
+    staging.install().expect("install");
+
+    let next = server.chunk(REPLICA, Some(&resume)).expect("a chunk");
+    assert_eq!(next.position, SnapshotPosition { snapshot: id_at(16), cursor: Bytes::new() });
 }
 
 #[test]
