@@ -32,7 +32,7 @@ use super::listeners::Listeners;
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
-use super::owner::{LongSteps, Owner, Sources, Stopped};
+use super::owner::{DamageReports, LongSteps, Owner, Sources, Stopped};
 use super::pending::Pending;
 use super::rejoin;
 use super::removal;
@@ -374,8 +374,7 @@ impl Start {
             last_input: Timestamp::ZERO,
             scaled: Instant::now(),
             inbox: Inbox::default(),
-            database: node.state().database(),
-            broken: None,
+            damage: DamageReports::new(node.state().database()),
             settings: node.state().settings(),
             maintenance: Maintenance::new(
                 Arc::clone(node),

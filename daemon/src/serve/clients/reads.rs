@@ -92,9 +92,11 @@ impl ClientConnection {
 
 fn get_local(node: &Node, session: &Session, key: &Bytes, reply: ReplyTo) {
     let age = node.freshness.age();
+    // Taken first, so that damage is not attributed to a database that replaces this one during the read.
+    let database = node.state().database();
     let record = match node.state().get(key) {
         Ok(record) => record,
-        Err(error) => return fail_unreadable(node, &error, node.state().database(), reply),
+        Err(error) => return fail_unreadable(node, &error, database, reply),
     };
     // The check of the request came before the read, and a revocation may have come in between.
     if session.needs_recheck()

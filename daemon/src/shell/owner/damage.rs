@@ -1,22 +1,44 @@
 //! Handles damage to the state, and computes the digests that detect divergence between replicas.
 
+use quorumkv_protocol::EntryId;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{Damage, DigestTask, Input, Notice};
 use quorumkv_state::View;
 
 use super::Owner;
+use super::damage_reports::Report;
 use crate::node::Done;
 
 impl Owner {
-    /// Handles damage that was found in a part of the state, if it is still the current state.
-    pub(super) fn state_damaged(&mut self, database: u64, what: &str) {
-        if database != self.node.state().database() {
-            return;
-        }
-        if self.node.health.damage_noticed(DamagedPart::State, what) {
+    /// Handles damage that was found in a part of a database.
+    pub(super) fn state_damaged(&mut self, database: u64, what: String) {
+        self.on_damage_report(Report { database, what, is_broken: false });
+    }
+
+    /// Handles damage because of which no more entries can be applied to a database.
+    pub(super) fn state_broken(&mut self, database: u64, what: String) {
+        self.on_damage_report(Report { database, what, is_broken: true });
+    }
+
+    fn on_damage_report(&mut self, report: Report) {
+        let Some(what) = self.damage.screen(report, self.node.state().database()) else { return };
+        if self.node.health.damage_noticed(DamagedPart::State, &what) {
             tracing::error!("the state is damaged: {what}");
         }
         self.step_replica(Input::StateDamaged);
+    }
+
+    /// A snapshot has replaced the state.
+    pub(super) fn installed(&mut self, snapshot: EntryId) {
+        // The replica announces a repair only if it has quarantined the state, which it does at the end of a turn.
+        if self.damage.is_reported && !self.replica.status().damaged {
+            self.node.health.damage_repaired(Some(DamagedPart::State));
+        }
+        let early = self.damage.installed(self.node.state().database());
+        self.step_replica(Input::Installed { snapshot });
+        if let Some(report) = early {
+            self.on_damage_report(report);
+        }
     }
 
     /// Handles a notice about damage or its repair.
@@ -28,7 +50,7 @@ impl Owner {
                 self.snapshots.close_all();
                 self.node.limits.snapshots.close_all();
                 if self.replica.status().damaged {
-                    let (state, database) = (self.node.state().clone(), self.database);
+                    let (state, database) = (self.node.state().clone(), self.damage.database);
                     self.node.tasks.spawn_blocking(move || {
                         if let Err(error) = state.mark_damaged(database) {
                             tracing::warn!("cannot record on the disk that the state is damaged: {error}");

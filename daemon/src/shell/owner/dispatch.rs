@@ -52,7 +52,7 @@ impl Owner {
             Event::Removed(since) => return self.on_removed(since),
             Event::Nominate(target) => return self.nominate(target),
             Event::Drain { undo } => return self.election.drain(!undo),
-            Event::StateDamaged { database, what } => return self.state_damaged(database, &what),
+            Event::StateDamaged { database, what } => return self.state_damaged(database, what),
             Event::Change(mut request) => {
                 unstarted::screen(&mut request, self.replica.configuration());
                 // Nobody waits for the reply, because the configuration shows the result.
@@ -164,25 +164,18 @@ impl Owner {
             Done::Digested { epoch, round, digest, next, .. } => {
                 Input::Digested { epoch, round, digest, next }
             }
-            Done::StateDamaged { database, what } => return self.state_damaged(database, &what),
-            Done::StateBroken { database, what } => {
-                self.state_damaged(database, &what);
-                self.broken = Some(what);
-                return;
-            }
+            Done::StateDamaged { database, what } => return self.state_damaged(database, what),
+            Done::StateBroken { database, what } => return self.state_broken(database, what),
             Done::Scrubbed(report) => {
                 let Some((database, what)) = self.maintenance.on_scrubbed(*report, &mut self.log) else {
                     return;
                 };
-                return self.state_damaged(database, &what);
+                return self.state_damaged(database, what);
             }
             Done::LogRead { read, entries } => Input::LogRead { read, entries },
             Done::ChunkWritten { snapshot, next } => Input::ChunkWritten { snapshot, next },
             Done::ChunkRejected { snapshot } => Input::ChunkRejected { snapshot },
-            Done::Installed { snapshot } => {
-                self.database = self.node.state().database();
-                Input::Installed { snapshot }
-            }
+            Done::Installed { snapshot } => return self.installed(snapshot),
             Done::Epoch(counter) => {
                 let action = self.election.on_epoch(counter, &self.replica.status());
                 return self.apply_election_action(action);

@@ -25,7 +25,7 @@ impl Owner {
             let effects = self.replica.flush(rand::random());
             let status = self.replica.status();
             let (applied, actions) = self.execute_batch(effects, &status);
-            if let Some(what) = self.broken.take().filter(|_| !status.damaged) {
+            if let Some(what) = self.damage.broken.take().filter(|_| !status.damaged) {
                 die(&format!("entries cannot be applied, and no other node could repair the state: {what}"));
             }
             if let Some(version) = applied {

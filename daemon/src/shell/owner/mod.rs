@@ -1,6 +1,7 @@
 //! The owner of the replica: the only task that touches it.
 
 mod damage;
+mod damage_reports;
 mod dispatch;
 mod effects;
 mod long_steps;
@@ -23,6 +24,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::damage_reports::DamageReports;
 pub(super) use self::long_steps::LongSteps;
 use super::election::{Election, ElectionAction};
 use super::inbox::{BATCH, Inbox};
@@ -82,10 +84,7 @@ pub(super) struct Owner {
     pub(super) maintenance: Maintenance,
     /// The cluster's settings, as they were last reported.
     pub(super) settings: ClusterSettings,
-    /// The database that the replica takes for the state. A snapshot replaces it before the replica is told.
-    pub(super) database: u64,
-    /// Why no more entries can be applied, until it is clear whether the state will be replaced.
-    pub(super) broken: Option<String>,
+    pub(super) damage: DamageReports,
     /// The configuration that removed this node.
     pub(super) removed: Option<EntryId>,
     /// Increments the start counter when the node stops; `None` without a data directory.
