@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use super::Console;
 use super::page::{Outcome, Page, sentence};
 use super::reports::REPORT_PATH;
-use crate::node::{Node, Principal, Session, unreadable, users_unknown};
+use crate::node::{DAMAGED_STATE, Node, Principal, Session, unreadable, users_unknown};
 use crate::serve::{LocalClient, blocking_slot};
 
 /// How long a page waits for a quorum. It is below the time after which a browser turns to another node.
@@ -175,6 +175,9 @@ impl ConsoleClient {
             let _ = sender.send(match read(&view) {
                 Ok(_) if node.availability.is_quarantined() => {
                     Err(Page::problem(StatusCode::SERVICE_UNAVAILABLE, &sentence(&node.remarks())))
+                }
+                Ok(_) if node.availability.is_damaged(view.database()) => {
+                    Err(Page::problem(StatusCode::SERVICE_UNAVAILABLE, &sentence(DAMAGED_STATE)))
                 }
                 Ok(found) => Ok(found),
                 Err(error) => match unreadable(&node, &error, view.database()) {

@@ -27,7 +27,7 @@ pub(super) struct NodeView {
 /// The result of a read from this database, unless the state has turned out to be damaged.
 pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>) -> Result<T, Status> {
     match read {
-        Ok(_) if node.availability.is_quarantined() => Err(Status::UNHEALTHY),
+        Ok(_) if node.availability.is_damaged(database) => Err(Status::UNHEALTHY),
         Ok(found) => Ok(found),
         Err(error) => {
             drop(unreadable(node, &error, database));

@@ -13,6 +13,9 @@ use super::status::role;
 /// A node that has reached no majority for this long is cut off.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
+/// The message for a read that fails because of [`Availability::is_damaged`]. The repair may be over by then.
+pub(crate) const DAMAGED_STATE: &str = "damage was found in this node's state during the read: try again";
+
 /// The kind of service that a caller requests from a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {
@@ -48,6 +51,8 @@ pub(crate) struct Availability {
     drained: AtomicBool,
     outsider: AtomicBool,
     quarantined: AtomicBool,
+    /// The database that the last repair has installed.
+    repaired: AtomicU64,
     cut_off: AtomicBool,
     /// When a majority was last reached, in microseconds.
     reached: AtomicU64,
@@ -63,6 +68,7 @@ impl Availability {
             drained: AtomicBool::new(false),
             outsider: AtomicBool::new(false),
             quarantined: AtomicBool::new(is_damaged),
+            repaired: AtomicU64::new(0),
             cut_off: AtomicBool::new(false),
             reached: AtomicU64::new(0),
             out_of_service: watch::Sender::new(false),
@@ -115,7 +121,12 @@ impl Availability {
 
     /// Whether the state is damaged. It is not used until it is repaired.
     pub(crate) fn is_quarantined(&self) -> bool {
-        self.quarantined.load(Ordering::Relaxed)
+        self.quarantined.load(Ordering::Acquire)
+    }
+
+    /// Whether what was read from this database may be wrong. A view can outlive the quarantine of its database.
+    pub(crate) fn is_damaged(&self, database: u64) -> bool {
+        self.is_quarantined() || database < self.repaired.load(Ordering::Relaxed)
     }
 
     /// Whether the node has not reached a majority of the voters for a while, or cannot apply what they commit.
@@ -132,9 +143,14 @@ impl Availability {
         self.notify_connections();
     }
 
+    /// `database` has replaced a damaged one. The quarantine ends afterwards.
+    pub(crate) fn set_repaired(&self, database: u64) {
+        self.repaired.store(database, Ordering::Relaxed);
+    }
+
     /// Follows the replica's status. A quorum has `majority` voters.
     pub(super) fn publish(&self, status: &Status, now: Timestamp, majority: usize) {
-        self.quarantined.store(status.damaged, Ordering::Relaxed);
+        self.quarantined.store(status.damaged, Ordering::Release);
         self.outsider.store(role(status) == NodeRole::Outsider, Ordering::Relaxed);
         if status.reachable >= majority {
             self.reached.store(now.as_micros(), Ordering::Relaxed);
@@ -190,6 +206,18 @@ mod tests {
                 assert_eq!(node.check(service), expected, "{service:?} at a node that is {condition:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_database_stays_damaged_after_its_quarantine() {
+        let node = healthy();
+        let damaged = || [1, 2, 3].map(|database| node.is_damaged(database));
+        assert_eq!(damaged(), [false; 3], "a snapshot that only catches up leaves older views valid");
+        node.quarantined.store(true, Ordering::Relaxed);
+        assert_eq!(damaged(), [true; 3]);
+        node.set_repaired(2);
+        node.quarantined.store(false, Ordering::Relaxed);
+        assert_eq!(damaged(), [true, false, false]);
     }
 
     #[test]

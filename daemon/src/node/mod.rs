@@ -24,7 +24,7 @@ pub(crate) mod unstarted;
 
 pub(crate) use access::{Principal, Session, not_permitted, users_unknown};
 pub(crate) use age::{Age, Clocks};
-pub(crate) use availability::{Service, Unavailable};
+pub(crate) use availability::{DAMAGED_STATE, Service, Unavailable};
 pub(crate) use call::{Arrival, LeaderCall, LeaderOperation, change_request};
 pub(crate) use cold_reader::{Lane, Prefetched, SLOW_DISK};
 pub(crate) use events::{Done, Event, ScrubReport, Timed};

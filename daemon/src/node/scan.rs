@@ -62,6 +62,7 @@ pub(crate) enum Projection {
 enum Refused {
     /// With the number of the database.
     Unreadable(ReadError, u64),
+    Damaged,
     Gone,
     TooMany,
     Denied(Box<Failure>),
@@ -72,8 +73,7 @@ impl Scan {
     pub(crate) fn start(self, node: &Arc<Node>, reply: ReplyTo) {
         let (tasks, node) = (node.tasks.clone(), Arc::clone(node));
         tasks.spawn_blocking(move || match self.read_permitted(&node, &reply) {
-            // Damage may have been found in the state after the scan was accepted.
-            _ if node.availability.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+            Err(Refused::Damaged) => reply.fail(ErrorCode::NotReady, super::DAMAGED_STATE),
             Err(Refused::Unreadable(error, database)) => fail_unreadable(&node, &error, database, reply),
             Err(Refused::Denied(failure)) => reply.send(Response::Failed(*failure)),
             Err(Refused::Gone) => reply.send(Response::SnapshotGone),
@@ -89,7 +89,16 @@ impl Scan {
 
     /// Checks the right again after the read, because the barrier may have brought a revocation.
     fn read_permitted(&self, node: &Node, reply: &ReplyTo) -> Result<AnyResponse, Refused> {
-        let page = self.read(node, reply.user())?;
+        let view = match self.source {
+            Source::Snapshot(number) => node.client_snapshot(number, reply.user()).ok_or(Refused::Gone)?,
+            Source::Present | Source::NewSnapshot => Arc::new(node.state().reader()),
+        };
+        let page = self.read(node, &view, reply.user());
+        // Damage may have been found in the state after the scan was accepted.
+        if node.availability.is_damaged(view.database()) {
+            return Err(Refused::Damaged);
+        }
+        let page = page?;
         if let Some(session) = reply.session() {
             let permitted = session.permit(&Requirement::Prefix(Right::Read, &self.prefix));
             permitted.map_err(|failure| Refused::Denied(Box::new(failure)))?;
@@ -97,18 +106,14 @@ impl Scan {
         Ok(page)
     }
 
-    fn read(&self, node: &Node, user: Option<&str>) -> Result<AnyResponse, Refused> {
-        let (snapshots, state) = (&node.limits.snapshots, node.state());
-        let view = match self.source {
-            Source::Snapshot(snapshot) => snapshots.get(snapshot, user).ok_or(Refused::Gone)?,
-            Source::Present | Source::NewSnapshot => Arc::new(state.reader()),
-        };
+    fn read(&self, node: &Node, view: &Arc<View>, user: Option<&str>) -> Result<AnyResponse, Refused> {
+        let snapshots = &node.limits.snapshots;
         let unreadable = |error| Refused::Unreadable(error, view.database());
         let keep = |more: bool| {
             let snapshot = match self.source {
                 Source::Snapshot(snapshot) => snapshot,
                 Source::Present | Source::NewSnapshot => {
-                    snapshots.keep(Arc::clone(&view), user).ok_or(Refused::TooMany)?
+                    snapshots.keep(Arc::clone(view), user).ok_or(Refused::TooMany)?
                 }
             };
             if !more {
@@ -118,13 +123,13 @@ impl Scan {
         };
         Ok(match (self.projection, self.source) {
             (Projection::Items, Source::Present) => {
-                Response::Scanned(self.items(&view).map_err(unreadable)?).into()
+                Response::Scanned(self.items(view).map_err(unreadable)?).into()
             }
             (Projection::Items, Source::NewSnapshot | Source::Snapshot(_)) => {
-                let page = self.items(&view).map_err(unreadable)?;
+                let page = self.items(view).map_err(unreadable)?;
                 Response::SnapshotScanned(SnapshotPage { snapshot: keep(page.more)?, page }).into()
             }
-            (Projection::Keys, _) => ExtensionResponse::Keys(self.keys(&view).map_err(unreadable)?).into(),
+            (Projection::Keys, _) => ExtensionResponse::Keys(self.keys(view).map_err(unreadable)?).into(),
             (Projection::Count, _) => {
                 let counted = view.count(&self.prefix, self.after.as_deref(), self.limit.into(), COUNT_STEP);
                 let (keys, last) = counted.map_err(unreadable)?;

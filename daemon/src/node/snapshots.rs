@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
 use quorumkv_state::View;
 
+use super::Node;
+
 /// A snapshot that was not read for this long is dropped, because it keeps replaced values on the disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -40,6 +42,14 @@ impl Open {
     }
 }
 
+impl Node {
+    /// A user's snapshot, if it is still kept. A read in flight may have kept one of a damaged database after all were
+    /// closed.
+    pub(crate) fn client_snapshot(&self, number: u64, user: Option<&str>) -> Option<Arc<View>> {
+        self.limits.snapshots.get(number, user).filter(|view| !self.availability.is_damaged(view.database()))
+    }
+}
+
 impl ClientSnapshots {
     /// Keeps a snapshot for a user, and returns its number. Returns `None` if there are too many.
     pub(crate) fn keep(&self, view: Arc<View>, owner: Option<&str>) -> Option<u64> {
@@ -60,7 +70,7 @@ impl ClientSnapshots {
     }
 
     /// The snapshot with this number, if it is still kept, and belongs to this user.
-    pub(crate) fn get(&self, number: u64, user: Option<&str>) -> Option<Arc<View>> {
+    fn get(&self, number: u64, user: Option<&str>) -> Option<Arc<View>> {
         let mut open = self.open.lock();
         let snapshot = open.get_mut(&number)?;
         if mutant!(SnapshotOfAnotherUser => false, else snapshot.owner.as_deref() != user) {

@@ -243,9 +243,7 @@ impl Sender {
         sent?;
         // A revocation is known before any later event can be read, so none is in a batch that passes here.
         self.check_rights()?;
-        if needs_memory
-            .map_err(|error| StreamEnd::Unavailable(format!("cannot read the history: {error:?}")))?
-        {
+        if needs_memory.map_err(StreamEnd::Unavailable)? {
             let charge = self.hub.history_memory.try_charge(self.out.remaining());
             let full = || StreamEnd::Unavailable("unsent events use too much memory".to_owned());
             self.charge = Some(charge.ok_or_else(full)?);

@@ -14,7 +14,7 @@ use tokio::task::{spawn_blocking, yield_now};
 use super::Hub;
 use super::history::StoredHistory;
 use crate::fatal::die;
-use crate::node::{Node, unreadable};
+use crate::node::{DAMAGED_STATE, Node, unreadable};
 
 /// The previous values of so many events are looked up in the stream's task, as a get is. A change of threads
 /// would cost more than they do.
@@ -95,7 +95,7 @@ impl Feed {
 
     /// Adds the next batch to the output. Returns whether it may have bytes that are not shared with the ring. After
     /// an error, or if the future is dropped early, the feed can only be dropped.
-    pub(crate) async fn read(&mut self, out: &mut Output) -> Result<bool, HistoryError> {
+    pub(crate) async fn read(&mut self, out: &mut Output) -> Result<bool, String> {
         let Some(read) = self.synced().next_read(&self.hub.ring.lock()) else { return Ok(false) };
         if !read.needs_history() {
             let Ok(()) = self.stream.lock().deliver(&read, &NoHistory, out);
@@ -117,7 +117,7 @@ impl Feed {
 
     /// A task of its own waits for a thread. A caller that is no longer polled, because its client has stalled, would
     /// keep the permit from all others.
-    async fn deliver_on_thread(&self, read: Read, mut out: Output) -> Result<Output, HistoryError> {
+    async fn deliver_on_thread(&self, read: Read, mut out: Output) -> Result<Output, String> {
         let reading = Arc::clone(&self.reading).lock_owned().await;
         let (hub, stream, (done, result)) =
             (Arc::clone(&self.hub), Arc::clone(&self.stream), oneshot::channel());
@@ -164,11 +164,12 @@ fn deliver_from_history(
     stream: &Mutex<Stream>,
     read: &Read,
     out: &mut Output,
-) -> Result<(), HistoryError> {
+) -> Result<(), String> {
     let view = node.state().reader();
     let result = stream.lock().deliver(read, &StoredHistory(&view), out);
     if let Err(HistoryError::Unreadable(error)) = &result {
         unreadable(node, error, view.database());
     }
-    result
+    result.map_err(|error| format!("cannot read the history: {error:?}"))?;
+    if node.availability.is_damaged(view.database()) { Err(DAMAGED_STATE.to_owned()) } else { Ok(()) }
 }

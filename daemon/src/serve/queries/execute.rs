@@ -36,7 +36,7 @@ impl Read {
         }
         let view = &match self.point() {
             ReadPoint::Snapshot(number) => Arc::unwrap_or_clone(
-                node.limits.snapshots.get(number, reply.user()).ok_or(ReadFailure::SnapshotGone)?,
+                node.client_snapshot(number, reply.user()).ok_or(ReadFailure::SnapshotGone)?,
             ),
             ReadPoint::At(version) => node.state().reader().at(version)?,
             _ => node.state().reader(),

@@ -29,7 +29,7 @@ use tokio::time::timeout_at;
 pub(crate) use replay::Replay;
 
 use crate::node::replies::{SHUTTING_DOWN, failure_of};
-use crate::node::{Lane, Node, ReplyTo, TOO_MANY_SNAPSHOTS, unreadable};
+use crate::node::{DAMAGED_STATE, Lane, Node, ReplyTo, TOO_MANY_SNAPSHOTS, unreadable};
 
 /// The maximum number of single keys that a read looks up without a blocking thread.
 const MAX_INLINE_KEYS: usize = 8;
@@ -126,7 +126,7 @@ impl Read {
         let mut database = node.state().database();
         match self.execute(node, deadline, &reply, &mut database) {
             // Damage may have been found in the state after the read was accepted.
-            _ if node.availability.is_quarantined() => reply.fail(ErrorCode::NotReady, node.remarks()),
+            _ if node.availability.is_damaged(database) => reply.fail(ErrorCode::NotReady, DAMAGED_STATE),
             Ok(response) => reply.send(response),
             Err(ReadFailure::Rejected(reason)) => reply.send(ExtensionResponse::from(reason)),
             Err(ReadFailure::Unreadable(error)) => reply.send(unreadable(node, &error, database)),

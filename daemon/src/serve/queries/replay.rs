@@ -91,7 +91,7 @@ impl Replay {
     fn answer(&self, node: &Node, before: &View, result: CommandResult, reply: ReplyTo) {
         let keys = Interruptible { view: before, node, deadline: self.deadline, reply: &reply };
         match replay_gets(&self.transaction, result.path, result.version, &keys) {
-            Ok(reads) if !node.availability.is_quarantined() && self.is_permitted(&reply) => {
+            Ok(reads) if !node.availability.is_damaged(before.database()) && self.is_permitted(&reply) => {
                 return reply.send(ExtensionResponse::Executed(CommandResult {
                     reads,
                     reads_lost: false,

@@ -32,13 +32,18 @@ impl Owner {
     pub(super) fn installed(&mut self, snapshot: EntryId) {
         // The replica announces a repair only if it has quarantined the state, which it does at the end of a turn.
         if self.damage.is_reported && !self.replica.status().damaged {
-            self.node.health.damage_repaired(Some(DamagedPart::State));
+            self.repaired();
         }
         let early = self.damage.installed(self.node.state().database());
         self.step_replica(Input::Installed { snapshot });
         if let Some(report) = early {
             self.on_damage_report(report);
         }
+    }
+
+    fn repaired(&self) {
+        self.node.availability.set_repaired(self.node.state().database());
+        self.node.health.damage_repaired(Some(DamagedPart::State));
     }
 
     /// Handles a notice about damage or its repair.
@@ -58,7 +63,7 @@ impl Owner {
                     });
                 }
             }
-            Notice::Repaired { .. } => self.node.health.damage_repaired(Some(DamagedPart::State)),
+            Notice::Repaired { .. } => self.repaired(),
             Notice::Undecided { groups, version } => {
                 let name = |node| self.node.topology.address_of(node).unwrap_or_else(|| node.to_string());
                 let group =
