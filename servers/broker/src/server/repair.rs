@@ -57,8 +57,9 @@ impl Repairer {
 
     async fn repair(&self, mut suspect: SuspectSegment) -> io::Result<()> {
         'damage: loop {
+            let store = Arc::clone(&self.store);
             let damage;
-            (damage, suspect) = spawn_blocking(move || (suspect.next_damage(), suspect)).await?;
+            (damage, suspect) = spawn_blocking(move || (suspect.next_damage(&store), suspect)).await?;
             let Some((offset, error)) = damage else { return Ok(()) };
             tracing::warn!(path = %suspect.path().display(), offset, "found damaged records: {error}");
             let mut failure = "no other broker is registered".to_owned();
@@ -74,9 +75,14 @@ impl Repairer {
                         }
                     }
                     Ok(copy) => {
+                        let store = Arc::clone(&self.store);
                         let repaired;
                         (repaired, suspect) =
-                            spawn_blocking(move || (suspect.repair(&copy), suspect)).await?;
+                            spawn_blocking(move || (suspect.repair(&store, &copy), suspect)).await?;
+                        if repaired.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
+                            // The segment was removed or replaced during the fetch.
+                            continue 'damage;
+                        }
                         repaired
                     }
                     Err(error) => Err(error),

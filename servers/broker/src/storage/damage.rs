@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::rewrite::{Rewrite, next_batch};
+use super::rewrite::{Rewrite, next_batch, superseded};
 use super::segment::{Position, Segment, SegmentMeta};
 use super::{Store, file_name};
 use crate::core::log::PartitionId;
@@ -99,8 +99,7 @@ impl Store {
     pub fn take_suspects(&self) -> Vec<SuspectSegment> {
         let failed = std::mem::take(&mut *self.failed.lock());
         let suspects = failed.into_iter().flat_map(|partition| {
-            let segments = self.partition(partition).map(|found| found.segments()).unwrap_or_default();
-            let suspects = segments.into_iter().filter(|segment| segment.take_suspicion());
+            let suspects = self.segments(partition).into_iter().filter(|segment| segment.take_suspicion());
             suspects.map(move |segment| SuspectSegment { partition, sound_until: segment.start(), segment })
         });
         suspects.collect()
@@ -116,9 +115,7 @@ impl Store {
         let known = cursors().iter().find(|(path, _)| path == file.path()).map(|(_, position)| *position);
         let from = known.filter(|_| bytes.start > 0).unwrap_or_else(|| file.start());
         let position = file.verify(from, bytes.end).map_err(|(_, error)| {
-            let segments = self.partition(id).map(|partition| partition.segments()).unwrap_or_default();
-            segments.iter().filter(|it| it.path() == file.path()).for_each(|it| it.suspect());
-            self.suspect(id);
+            self.suspect_file(id, file.path());
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
         let mut cursors = cursors();
@@ -132,6 +129,19 @@ impl Store {
     pub(super) fn suspect(&self, id: PartitionId) {
         self.failed.lock().insert(id);
     }
+
+    /// Records a failed read of the segment that has this file now, if any.
+    pub(super) fn suspect_file(&self, id: PartitionId, path: &Path) {
+        self.segments(id)
+            .iter()
+            .filter(|segment| segment.path() == path)
+            .for_each(|segment| segment.suspect());
+        self.suspect(id);
+    }
+
+    fn segments(&self, id: PartitionId) -> Vec<Arc<Segment>> {
+        self.partition(id).map(|partition| partition.segments()).unwrap_or_default()
+    }
 }
 
 impl SuspectSegment {
@@ -142,10 +152,22 @@ impl SuspectSegment {
     }
 
     /// The offset of the next batch that cannot be read, and the reason. Blocks.
-    pub fn next_damage(&mut self) -> Option<(i64, io::Error)> {
+    ///
+    /// A segment that was removed or replaced has none. If a successor has its file, that one becomes suspect.
+    pub fn next_damage(&mut self, store: &Store) -> Option<(i64, io::Error)> {
         let (position, error) = self.segment.verify(self.sound_until, u64::MAX).err()?;
+        if self.while_current(store, || ()).is_none() {
+            self.retry(store);
+            return None;
+        }
         self.sound_until = position;
         Some((position.offset, error))
+    }
+
+    /// Does the work, unless the segment was removed or replaced. No checkpoint is installed meanwhile.
+    fn while_current<T>(&self, store: &Store, work: impl FnOnce() -> T) -> Option<T> {
+        let _exclusive = store.exclude_rewrites();
+        store.segments(self.partition).iter().any(|segment| Arc::ptr_eq(segment, &self.segment)).then(work)
     }
 
     /// Whether the damage cannot be overwritten with this copy: either broker has compacted the batch, or it
@@ -172,16 +194,16 @@ impl SuspectSegment {
     /// Schedules a retry of a failed repair without waiting for another read: until it succeeds, the file
     /// cannot be sent to a lagging broker.
     pub fn retry(&self, store: &Store) {
-        self.segment.suspect();
-        store.suspect(self.partition);
+        store.suspect_file(self.partition, self.path());
     }
 
     /// Replaces the batches from the offset of [`SuspectSegment::next_damage`] on. Blocks.
     ///
     /// # Errors
-    /// The copy does not begin with that batch undamaged, or it cannot be written.
-    pub fn repair(&mut self, copy: &[u8]) -> io::Result<()> {
-        self.sound_until = self.segment.overwrite(self.sound_until, copy)?;
+    /// The copy does not begin with that batch undamaged, it cannot be written, or the segment is gone.
+    pub fn repair(&mut self, store: &Store, copy: &[u8]) -> io::Result<()> {
+        let written = self.while_current(store, || self.segment.overwrite(self.sound_until, copy));
+        self.sound_until = written.ok_or_else(superseded)??;
         Ok(())
     }
 }

@@ -173,8 +173,14 @@ impl Store {
     /// As for [`Store::open`].
     pub fn reopen(&self, state: &State, files: Files) -> io::Result<()> {
         let opened = Self::open(&self.root, state, files)?;
-        let partitions = opened.partitions.into_inner();
-        *self.partitions.write() = partitions;
+        let replaced = std::mem::replace(&mut *self.partitions.write(), opened.partitions.into_inner());
+        self.failed.lock().extend(opened.failed.into_inner());
+        // The transfer has kept this broker's files unverified.
+        for (id, partition) in replaced {
+            for segment in partition.segments().iter().filter(|segment| segment.take_suspicion()) {
+                self.suspect_file(id, segment.path());
+            }
+        }
         let topics = opened.topics.into_inner();
         *self.topics.write() = topics;
         self.obsolete.lock().clear();

@@ -65,7 +65,7 @@ pub(super) const fn min_free(free: u64) -> u64 {
     if free < NEARLY_FULL { MIN_FREE_WHEN_FULL } else { MIN_FREE }
 }
 
-fn superseded() -> io::Error {
+pub(super) fn superseded() -> io::Error {
     io::Error::new(io::ErrorKind::Interrupted, "the segments were removed or replaced meanwhile")
 }
 

@@ -1,6 +1,7 @@
 //! Segments: crashes, lookups, retention, repair and checkpoint transfers.
 
 mod compaction;
+mod installation;
 
 use std::fs;
 use std::ops::Range;
@@ -226,8 +227,8 @@ fn a_batch_that_ends_before_its_base_is_damaged_despite_its_checksum() {
         assert_eq!(data.store.read(ID, 0, 1 << 20).expect("the first is sound"), first);
         assert!(data.store.read(ID, 1, 1 << 20).is_err(), "{last_delta}");
         let mut suspect = data.store.take_suspects().pop().expect("the read was noted");
-        assert_eq!(suspect.next_damage().map(|(offset, _)| offset), Some(1));
-        suspect.repair(&second).expect("it is written");
+        assert_eq!(suspect.next_damage(&data.store).map(|(offset, _)| offset), Some(1));
+        suspect.repair(&data.store, &second).expect("it is written");
         assert_eq!(fs::read(data.first_file()).expect("it is read"), sound);
     }
 }
@@ -287,11 +288,16 @@ fn damage_in_any_byte_is_never_delivered_and_is_repaired_from_a_copy() {
         assert_eq!(data.store.read(ID, 0, 1 << 20).unwrap_or_default(), sound[..at / length * length]);
         assert!(data.store.read(ID, damaged, 1 << 20).is_err(), "byte {at}");
         let mut suspect = data.store.take_suspects().pop().expect("the read was noted");
-        assert_eq!(suspect.next_damage().map(|(offset, _)| offset), Some(damaged), "byte {at}");
+        assert_eq!(suspect.next_damage(&data.store).map(|(offset, _)| offset), Some(damaged), "byte {at}");
         let own = fs::read(data.first_file()).expect("it is read");
-        assert!(suspect.repair(&own[at / length * length..]).is_err(), "a damaged copy is refused");
-        suspect.repair(&other.store.read(ID, damaged, 1).expect("it is sound")).expect("it is written");
-        assert!(suspect.next_damage().is_none());
+        assert!(
+            suspect.repair(&data.store, &own[at / length * length..]).is_err(),
+            "a damaged copy is refused"
+        );
+        suspect
+            .repair(&data.store, &other.store.read(ID, damaged, 1).expect("it is sound"))
+            .expect("it is written");
+        assert!(suspect.next_damage(&data.store).is_none());
         assert_eq!(fs::read(data.first_file()).expect("it is read"), sound);
     }
 }
@@ -339,9 +345,9 @@ fn a_file_that_is_missing_or_short_at_the_start_is_repaired_from_a_copy() {
         let (_, store) = reopened(data.data_dir.path());
         store.take_suspects().pop().expect("the start has noticed it").retry(&store);
         let mut suspect = store.take_suspects().pop().expect("it is tried again");
-        while let Some((offset, _)) = suspect.next_damage() {
+        while let Some((offset, _)) = suspect.next_damage(&store) {
             suspect
-                .repair(&other.store.read(ID, offset, 300_000).expect("it is sound"))
+                .repair(&store, &other.store.read(ID, offset, 300_000).expect("it is sound"))
                 .expect("it is written");
         }
         assert!(fs::read(&file).expect("it is read") == sound);
@@ -358,9 +364,9 @@ fn an_append_does_not_hide_a_short_file_from_the_next_start() {
     data.store = Arc::new(reopened(data.data_dir.path()).1);
     data.append(3..4);
     data.checkpoint();
-    let mut suspect =
-        reopened(data.data_dir.path()).1.take_suspects().pop().expect("the start has noticed it");
-    assert!(suspect.path() == data.first_file() && suspect.next_damage().is_some());
+    let (_, store) = reopened(data.data_dir.path());
+    let mut suspect = store.take_suspects().pop().expect("the start has noticed it");
+    assert!(suspect.path() == data.first_file() && suspect.next_damage(&store).is_some());
 }
 
 #[test]

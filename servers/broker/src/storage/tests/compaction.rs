@@ -106,7 +106,7 @@ impl TestStore {
         self.store.read(ID, segment.base, 1).expect_err("it is damaged");
         let mut suspect = self.store.take_suspects().pop().expect("the read was noted");
         let fetch = |offset| source.store.read(ID, offset, 200).expect("it is sound");
-        while let Some((offset, _)) = suspect.next_damage() {
+        while let Some((offset, _)) = suspect.next_damage(&self.store) {
             if suspect.needs_replacement(&self.store, &fetch(offset)) {
                 let mut replacement = suspect.replacement(&self.store).expect("it begins");
                 while let Some(offset) = replacement.next_offset() {
@@ -114,7 +114,7 @@ impl TestStore {
                 }
                 return replacement.install().expect("it is installed");
             }
-            suspect.repair(&fetch(offset)).expect("it is written");
+            suspect.repair(&self.store, &fetch(offset)).expect("it is written");
         }
     }
 }
