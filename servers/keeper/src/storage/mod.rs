@@ -358,7 +358,8 @@ impl Storage {
 
     /// Writes and syncs all that was submitted, and waits for a running snapshot. Blocks.
     pub fn close(self) {
-        let Self { log, snapshots, space: _, options: _, on_failure: _, directory, incoming: _ } = self;
+        let Self { log, snapshots, space: _, options: _, on_failure: _, directory, incoming } = self;
+        incoming.close();
         log.close();
         drop(snapshots);
         drop(directory);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
@@ -69,13 +69,30 @@ impl SnapshotSource {
 pub struct SnapshotReceiver {
     directory: PathBuf,
     faults: Faults,
+    progress: Arc<Mutex<Progress>>,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
     /// The snapshot being received, and its length so far. A chunk of an earlier one may arrive late.
-    received: Arc<Mutex<Option<(EntryId, u64)>>>,
+    received: Option<(EntryId, u64)>,
+    is_closed: bool,
 }
 
 impl SnapshotReceiver {
     pub(super) fn new(directory: PathBuf, faults: Faults) -> Self {
-        Self { directory, faults, received: Arc::default() }
+        Self { directory, faults, progress: Arc::default() }
+    }
+
+    /// Refuses further changes: a task may outlive the storage, whose directory then belongs to the next one. Blocks.
+    pub(super) fn close(&self) {
+        self.progress.lock().is_closed = true;
+    }
+
+    /// Permits a change of the directory while the guard lives.
+    fn lock(&self) -> io::Result<MutexGuard<'_, Progress>> {
+        let progress = self.progress.lock();
+        if progress.is_closed { Err(io::Error::other("the storage is closed")) } else { Ok(progress) }
     }
 
     /// Stores a chunk. Blocks.
@@ -83,7 +100,7 @@ impl SnapshotReceiver {
     /// # Errors
     /// It cannot be written, or is out of order.
     pub fn store(&self, chunk: &SnapshotChunk) -> io::Result<()> {
-        let mut received = self.received.lock();
+        let received = &mut self.lock()?.received;
         let path = self.directory.join(INCOMING);
         let SnapshotPosition { snapshot, cursor } = &chunk.position;
         let begin = if cursor.is_empty() {
@@ -115,7 +132,8 @@ impl SnapshotReceiver {
         let path = snapshot::path(&self.directory, version);
         let file = File::open(&incoming).map_err(io_error("open", &incoming))?;
         self.faults.sync(&file, &incoming).map_err(io_error("sync", &incoming))?;
-        self.faults.rename(&incoming, &path).map_err(io_error("rename", &incoming))?;
+        let renamed = self.lock().and_then(|_open| self.faults.rename(&incoming, &path));
+        renamed.map_err(io_error("rename", &incoming))?;
         let applied = state.applied;
         Ok((state, SnapshotMeta { version, applied, bytes }))
     }

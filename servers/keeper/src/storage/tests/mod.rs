@@ -4,6 +4,7 @@ mod directory;
 mod disk;
 mod recovery;
 mod replacement;
+mod transfer;
 
 use std::fs;
 use std::path::{Path, PathBuf};
