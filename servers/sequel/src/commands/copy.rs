@@ -70,10 +70,11 @@ impl Copy {
         })?;
         let about = self.retain_requests(&target, security).await?;
         let copied = match &target {
-            DatabaseLocation::Sqlite(path) => copy_file(&source, path).await,
-            DatabaseLocation::Postgres(target) => dump(&source, target).await,
+            DatabaseLocation::Sqlite(path) => copy_file(&source, path).await.map(|()| None),
+            DatabaseLocation::Postgres(target) => dump(&source, target).await.map(Some),
         };
-        copied.map_err(|error| {
+        // A server that waits for the lock must not find the verdict about its old database.
+        let _exclusion = copied.map_err(|error| {
             CommandError::Other(format!(
                 "{error}\nRequests are retained for {}: if you give up, run `sequeld forget`",
                 self.name
@@ -234,11 +235,11 @@ async fn copy_settings(source: &Address, target: &Address) -> Result<(), Command
     Ok(())
 }
 
-/// Copies a database with `pg_dump` and `pg_restore`.
-async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
+/// Copies a database with `pg_dump` and `pg_restore`. Returns the lock that keeps servers out of the copy.
+async fn dump(source: &Address, target: &Address) -> Result<Exclusion, CommandError> {
     // A server could otherwise start after `pg_restore`, before the keys and settings are copied.
     let exclusion = Exclusion::for_copy(target).await;
-    let _exclusion = exclusion.map_err(|error| CommandError::Other(error.to_string()))?;
+    let exclusion = exclusion.map_err(|error| CommandError::Other(error.to_string()))?;
     // Ownership determines who may alter a table, and the privileges of a function. If the source's role owns
     // everything, the target's role replaces it.
     let has_other_owners = !query_column(source, include_str!("copy_owners.sql")).await?.is_empty();
@@ -271,7 +272,7 @@ async fn dump(source: &Address, target: &Address) -> Result<(), CommandError> {
     if dumped.success() && restored.success() {
         let block = include_str!("copy_keys.sql").replacen("$order", &key_order, 1);
         query_column(target, &format!("DO E'{}'", block.replace('\\', r"\\").replace('\'', "''"))).await?;
-        return copy_settings(source, target).await;
+        return copy_settings(source, target).await.map(|()| exclusion);
     }
     Err(CommandError::Other(
         "the database was not copied; see the errors of pg_dump and pg_restore above".to_owned(),
