@@ -165,10 +165,11 @@ impl Log {
             self.serve(&session, commands).await;
             self.session.send_replace(None);
             earlier = Some(session.info());
-            info!("lost the connection to ZooKeeper; reconnecting");
+            // The queue also closes when the owner stops, which is no loss of the connection.
             if self.events.send(Event::Input(Input::LogLost)).await.is_err() {
                 return;
             }
+            info!("lost the connection to ZooKeeper; reconnecting");
         }
     }
 
