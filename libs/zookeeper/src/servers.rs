@@ -65,7 +65,7 @@ pub async fn establish(
         };
         if reminder.is_due() {
             warn!(
-                servers = %config.connect, error,
+                servers = %config.connect.servers_text(), error,
                 "cannot connect to ZooKeeper, will keep trying; check that the servers run, that they have a quorum, that these \
                  addresses can be reached from here, and whether they require --zookeeper-tls"
             );
