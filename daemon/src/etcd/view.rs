@@ -114,3 +114,24 @@ impl View for NodeView {
         self.checked(self.view.attached(lease, None, visit))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::node::for_tests;
+
+    #[tokio::test]
+    async fn a_view_fails_once_a_repair_has_replaced_its_database() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let node = for_tests::node(directory.path());
+        let view = NodeView::new(Arc::clone(&node), Instant::now() + Duration::from_secs(60));
+        let span = Span::prefix("key");
+        let scan =
+            || view.scan(&span, Order::default(), Projection::default(), &mut |_| ControlFlow::Continue(()));
+        assert_eq!((scan(), view.count(&span)), (Ok(()), Ok(0)));
+        node.availability.set_repaired(node.state().database() + 1);
+        assert_eq!((scan(), view.count(&span)), (Err(Status::UNHEALTHY), Err(Status::UNHEALTHY)));
+    }
+}

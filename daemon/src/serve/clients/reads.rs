@@ -14,7 +14,7 @@ use tokio::task::yield_now;
 
 use super::ClientConnection;
 use crate::node::replies::ReplyTo;
-use crate::node::{Clocks, Event, Node, Scan, Session, Source, fail_unreadable};
+use crate::node::{Clocks, DAMAGED_STATE, Event, Node, Scan, Session, Source, fail_unreadable};
 use crate::serve::queries::Read;
 
 /// A read that took this long has blocked on the disk, and with it all tasks on this thread, so the
@@ -41,10 +41,6 @@ impl ClientConnection {
         tasks.spawn(async move {
             match node.cold_reader.prefetch(key.clone(), Need::Value, deadline).await {
                 Err(failure) => reply.send(Response::Failed(failure)),
-                // Damage may have been found in the state meanwhile.
-                Ok(_) if node.availability.is_quarantined() => {
-                    reply.fail(ErrorCode::NotReady, node.remarks());
-                }
                 Ok(_row) => get_local(&node, &session, &key, reply),
             }
         });
@@ -98,7 +94,10 @@ fn get_local(node: &Node, session: &Session, key: &Bytes, reply: ReplyTo) {
         Ok(record) => record,
         Err(error) => return fail_unreadable(node, &error, database, reply),
     };
-    // The check of the request came before the read, and a revocation may have come in between.
+    // The checks of the request came before the read. Damage may have been found since, or a right revoked.
+    if node.availability.is_damaged(database) {
+        return reply.fail(ErrorCode::NotReady, DAMAGED_STATE);
+    }
     if session.needs_recheck()
         && let Err(refusal) = session.permit(&Requirement::Key(Right::Read, key))
     {
@@ -115,5 +114,40 @@ async fn yield_after_read(started: Instant) {
         yield_now().await;
     } else {
         consume_budget().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumkv_protocol::extension::AnyResponse;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::node::replies::failure;
+    use crate::node::{Principal, Projection, for_tests};
+
+    /// The responses to a get, a scan and a query that the node has already accepted.
+    async fn responses(node: &Arc<Node>) -> [AnyResponse; 3] {
+        let [(get, got), (scan, scanned), (query, queried)] = [(); 3].map(|()| oneshot::channel());
+        let session = Session::new(node, Principal::Anonymous, ([127, 0, 0, 1], 1).into());
+        get_local(node, &session, &Bytes::from("key"), ReplyTo::Task(get));
+        let (source, projection) = (Source::Present, Projection::Items);
+        Scan { source, projection, prefix: Bytes::new(), after: None, limit: 1 }
+            .start(node, ReplyTo::Task(scan));
+        Read::HistoryStatus.answer(node, Instant::now() + Duration::from_secs(60), ReplyTo::Task(query));
+        [got.await, scanned.await, queried.await].map(|response| response.expect("a response"))
+    }
+
+    #[tokio::test]
+    async fn accepted_reads_fail_if_a_repair_has_replaced_their_database() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let node = for_tests::node(directory.path());
+        for response in responses(&node).await {
+            assert!(!matches!(response, AnyResponse::Base(Response::Failed(_))), "{response:?}");
+        }
+        node.availability.set_repaired(node.state().database() + 1);
+        for response in responses(&node).await {
+            assert_eq!(response, failure(ErrorCode::NotReady, DAMAGED_STATE).into());
+        }
     }
 }
