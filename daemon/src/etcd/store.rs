@@ -298,6 +298,10 @@ impl Store for NodeStore {
         Ok(Box::new(NodeView::new(Arc::clone(&self.node), deadline)))
     }
 
+    fn confirm_reads(&self, database: u64) -> Result<(), Status> {
+        checked(&self.node, database, Ok(()))
+    }
+
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>, deadline: Instant) -> Pending<'_, ()> {
         Box::pin(async move {
             let slot = blocking_slot(&self.node, deadline).await?;

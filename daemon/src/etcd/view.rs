@@ -72,6 +72,10 @@ impl View for NodeView {
         self.view.version()
     }
 
+    fn database(&self) -> u64 {
+        self.view.database()
+    }
+
     fn compacted(&self) -> Version {
         self.view.settings().compacted
     }
@@ -131,7 +135,8 @@ mod tests {
         let scan =
             || view.scan(&span, Order::default(), Projection::default(), &mut |_| ControlFlow::Continue(()));
         assert_eq!((scan(), view.count(&span)), (Ok(()), Ok(0)));
-        node.availability.set_repaired(node.state().database() + 1);
+        assert_eq!(view.database(), node.state().database());
+        node.availability.set_repaired(view.database() + 1);
         assert_eq!((scan(), view.count(&span)), (Err(Status::UNHEALTHY), Err(Status::UNHEALTHY)));
     }
 }

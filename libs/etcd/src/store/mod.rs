@@ -81,6 +81,14 @@ pub trait Store: Send + Sync {
     /// The state cannot be read.
     fn view(&self, deadline: Instant) -> Result<Box<dyn View>, Status>;
 
+    /// Confirms what was read from an earlier view of this [database](View::database).
+    ///
+    /// # Errors
+    /// That state has turned out to be damaged, even if it is repaired by now.
+    fn confirm_reads(&self, _database: u64) -> Result<(), Status> {
+        Ok(())
+    }
+
     /// Runs a job on one of the node's threads for long reads, unless none is free before the deadline.
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>, deadline: Instant) -> Pending<'_, ()>;
 
@@ -107,6 +115,11 @@ pub struct Position {
 pub trait View: Send + Sync {
     /// The version at which keys are read.
     fn version(&self) -> Version;
+
+    /// The number of the state that it reads. A snapshot from another node starts a new one.
+    fn database(&self) -> u64 {
+        0
+    }
 
     /// The compaction mark.
     fn compacted(&self) -> Version;

@@ -3,6 +3,7 @@
 mod fuzz;
 mod logins;
 mod rig;
+mod streams;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

@@ -108,14 +108,15 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
 
 impl Rig {
     pub(super) fn new(limits: Limits) -> Self {
-        let (node, outcomes) = (Arc::new(Node::default()), Arc::new(Mutex::new(Vec::new())));
-        let service = Arc::new(Service::new(
-            node.clone(),
-            node.clone(),
-            node.clone(),
-            node.clone(),
-            RequestLimits::DEFAULT,
-        ));
+        let node = Arc::new(Node::default());
+        Self::with_store(node.clone(), node, limits)
+    }
+
+    /// `node` serves everything but the keys.
+    pub(super) fn with_store(store: Arc<dyn Store>, node: Arc<Node>, limits: Limits) -> Self {
+        let outcomes = Arc::new(Mutex::new(Vec::new()));
+        let service =
+            Arc::new(Service::new(store, node.clone(), node.clone(), node.clone(), RequestLimits::DEFAULT));
         let noted = Arc::clone(&outcomes);
         let observer = Box::new(move |path, code, _| noted.lock().unwrap().push((path, code)));
         Self {
@@ -190,7 +191,7 @@ impl AsyncWrite for Counted {
     }
 }
 
-fn item(key: &Bytes) -> Option<KeyValue> {
+pub(super) fn item(key: &Bytes) -> Option<KeyValue> {
     let bytes = str::from_utf8(key).ok()?.parse().ok().filter(|&bytes| bytes < 4 << 20)?;
     let version = Version::new(1);
     Some(KeyValue {
@@ -203,7 +204,7 @@ fn item(key: &Bytes) -> Option<KeyValue> {
     })
 }
 
-fn refused<T>() -> Pending<'static, T> {
+pub(super) fn refused<T>() -> Pending<'static, T> {
     Box::pin(async { Err(Status::NO_LEADER) })
 }
 

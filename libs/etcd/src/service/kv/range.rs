@@ -43,14 +43,13 @@ pub(crate) fn read_range(
     let mut response = selection.finish(memory);
     let Some(stopped_at) = stopped_at else { return Ok(response) };
 
-    let version = keys.view.version();
-    let count = match is_page.then(|| counts.enclosing(version, &span)).flatten() {
+    let count = match is_page.then(|| counts.enclosing(keys.view, &span)).flatten() {
         Some((count, passed)) if passed.is_empty() => count,
         Some((count, passed)) => count.saturating_sub(keys.count(&passed)?),
         None => response.count.cast_unsigned() + keys.count(&span.after(&stopped_at, order))?,
     };
     if is_page && let Some(last) = response.kvs.last() {
-        counts.insert(version, span.after(&last.key, order), count - response.kvs.len() as u64);
+        counts.insert(keys.view, span.after(&last.key, order), count - response.kvs.len() as u64);
     }
     response.count = count.cast_signed();
     Ok(response)

@@ -20,7 +20,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 
 impl Service {
     /// Each message is read from a view of its own, so a slow client holds none. As in etcd, a compaction of the
-    /// revision ends the stream.
+    /// revision ends the stream. So does damage to a state that earlier messages came from.
     pub(crate) async fn range_stream(
         &self,
         call: &Call,
@@ -38,10 +38,12 @@ impl Service {
         let version = past_version(request.revision).unwrap_or(present);
         let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
         let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
+        let mut first_database = None;
         loop {
             responses.ready().await;
             let (span, left) = (rest.clone(), limit(&request) - sent);
             let view = self.store.view(call.deadline)?.at(version)?;
+            let first_database = *first_database.get_or_insert_with(|| view.database());
             let read = self.read(call, view, Cost::RANGE, move |view, memory| {
                 let (mut kvs, mut bytes) = (Vec::<KeyValue>::new(), 0);
                 Keys::new(view).try_scan(&span, Order::Ascending, projection, |item| {
@@ -61,6 +63,7 @@ impl Service {
                 })
             });
             let (mut kvs, next) = read.await?;
+            self.store.confirm_reads(first_database)?;
             omit_values(&request, &mut kvs);
             sent += kvs.len();
             match next {

@@ -24,6 +24,7 @@ use crate::store::View;
 
 /// Keys at one version, which count how many of them are read.
 struct Snapshot {
+    database: u64,
     version: u64,
     keys: BTreeMap<Bytes, range::KeyValue>,
     read: AtomicUsize,
@@ -41,7 +42,7 @@ impl Snapshot {
             lease: Some(LeaseId::new(9)),
         };
         let keys = (0..count).map(item).map(|item| (item.key.clone(), item)).collect();
-        Self { version: 20, keys, read: AtomicUsize::new(0) }
+        Self { database: 1, version: 20, keys, read: AtomicUsize::new(0) }
     }
 
     fn range(&self, request: &RangeRequest, counts: &Counts) -> RangeResponse {
@@ -52,6 +53,10 @@ impl Snapshot {
 impl View for Snapshot {
     fn version(&self) -> Version {
         Version::new(self.version)
+    }
+
+    fn database(&self) -> u64 {
+        self.database
     }
 
     fn compacted(&self) -> Version {
@@ -226,6 +231,8 @@ fn a_count_is_remembered_only_for_its_own_keys() {
     snapshot.range(&RangeRequest { limit: 10, ..RangeRequest::prefix("k") }, &counts);
     let second = RangeRequest { key: "k009\0".into(), limit: 10, ..RangeRequest::prefix("k") };
     assert_eq!(Snapshot { version: 21, ..Snapshot::new(40) }.range(&second, &counts).count, 30);
+    let repaired = Snapshot { database: 2, ..Snapshot::new(31) };
+    assert_eq!(repaired.range(&second, &counts).count, 21);
     assert_eq!(
         snapshot.range(&RangeRequest { range_end: "k025".into(), ..second.clone() }, &counts).count,
         15
