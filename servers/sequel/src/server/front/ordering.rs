@@ -9,6 +9,7 @@ use super::answers::{self, failed_barrier, is_notices, put_result, refusal};
 use super::effects::{check_request, isolation};
 use super::group::{Group, Item, PendingEdit, done, query};
 use super::handover::Handover;
+use super::locks::WriteOutcome;
 use super::resets;
 use super::rights::Action;
 use super::session::{Session, State};
@@ -264,6 +265,9 @@ impl Session {
         let is_named = std::mem::take(&mut self.is_named);
         let login = self.settings.login.as_ref().filter(|_| is_named);
         let is_taken = matches!((&answer, login), (Answer::Reply(reply), Some(login)) if belongs_to_other_login(reply, login));
+        if matches!(self.state, State::Ordered(_)) {
+            self.locks.last_write = WriteOutcome::of(&answer).filter(|_| !is_taken);
+        }
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Ordered(group) if is_taken => {
                 let error = Message::error(

@@ -15,12 +15,12 @@ use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::connection::{CLOSE_TIMEOUT, Front, REPLAY_WAIT};
-use super::locks::{self, Agent, Job};
+use super::locks::{self, Agent, Job, WriteOutcome};
 use super::session::Session;
 use super::startup;
 use super::turns::{self, Command, Slot, TurnLimits};
 use super::waiting::cancellation;
-use crate::core::request::Request;
+use crate::core::request::{Request, Work};
 use crate::core::{Answer, Reply};
 use crate::server::migration;
 use crate::storage::postgres::Connected;
@@ -177,9 +177,17 @@ impl Pump<'_> {
             let database = (&mut self.database, &mut self.answers);
             let answer = match self.front.hold_back(self.session, database, self.cancelled).await? {
                 Some(refusal) => refusal,
-                None => self.front.order(request).await,
+                None => self.order(request).await?,
             };
             self.session.on_answer(answer);
+        }
+    }
+
+    /// A barrier can wait for ZooKeeper for longer than the session's locks last. A write has to await its outcome.
+    async fn order(&mut self, request: Request) -> Result<Answer, Message> {
+        match self.agent.filter(|_| self.session.locks.holds_any && request.work == Work::Nothing) {
+            Some(agent) => agent.unless_lost(self.front.order(request)).await,
+            None => Ok(self.front.order(request).await),
         }
     }
 
@@ -215,6 +223,7 @@ impl Pump<'_> {
     async fn obey(&mut self, command: Command) -> Result<(), Stop> {
         match command {
             Command::Take => {
+                self.session.locks.last_write = None;
                 self.cancellation.set(self.cancelled.notified());
                 let client = [self.description, self.session.turn_purpose().suffix()].concat();
                 self.turn = Slot::take(&self.front.orderer, client, self.session.locks.expected);
@@ -278,7 +287,9 @@ impl Pump<'_> {
             // Send a pending query before polling anything else, unless the session has lost its locks.
             biased;
             due = self.job.run(self.agent, &mut session.locks, works_in_turn) => {
-                turn.limit(limits, due?.end_local_wait(session)).await?;
+                let write = session.is_repeating().then_some(WriteOutcome::Committed);
+                let agent = due.map_err(|error| if write.is_some() { locks::fatal(error, write) } else { error })?;
+                turn.limit(limits, agent.end_local_wait(session)).await?;
             }
             // The database may have to send responses before it can read more.
             sent = database.write.send(&mut session.to_database), if has_output => sent?,

@@ -182,7 +182,7 @@ impl Session {
     }
 
     /// Whether the database runs the session-level statements of a write that is committed.
-    fn is_repeating(&self) -> bool {
+    pub(super) fn is_repeating(&self) -> bool {
         match &self.state {
             State::Stepping(steps) => steps.is_repeating(),
             state => matches!(state, State::Repeating(_)),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, Subject, errors};
 use crate::core::locks::{Denial, Lock};
@@ -27,7 +27,10 @@ const MAX_WAIT_IN_TURN: Duration = Duration::from_secs(2);
 /// The interval at which an answer is given again, since the monitor's connection may have been lost with it.
 const ANSWER_AGAIN: Duration = Duration::from_secs(1);
 
-/// How long the database may hang while a session has a lock of which its client does not know yet.
+/// How long a server at first keeps a lock that its client cannot have yet, because the database lacks earlier writes.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// How long the database may hang while a session has a lock, and waits for the monitor.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const NO_ZOOKEEPER: &str = "there is no connection to ZooKeeper";
@@ -92,11 +95,29 @@ impl<'a> Agent<'a> {
         if session.is_idle() {
             session.locks.position = None;
             session.locks.may_have_bypassed &= !session.is_between_transactions();
+            let last_write = session.locks.last_write.take();
             if std::mem::take(&mut session.locks.is_unsettled) && session.locks.is_enabled {
-                session.locks.holds_any = self.follow_database().await.map_err(errors::fatal)?;
+                let holds_any = tokio::select! {
+                    biased;
+                    holds_any = self.follow_database() => holds_any,
+                    error = self.database_hangs() => Err(error),
+                };
+                session.locks.holds_any = holds_any.map_err(|error| errors::fatal(error, last_write))?;
             }
         }
         Ok(())
+    }
+
+    /// Awaits work that can be abandoned. An error ends the session.
+    pub(in crate::server::front) async fn unless_lost<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Message> {
+        tokio::select! {
+            biased;
+            () = self.client.lost() => Err(errors::lost()),
+            done = work => Ok(done),
+        }
     }
 
     /// Waits for the upgrade of the last server, at which an idle session has to claim the locks that it holds.
@@ -168,20 +189,39 @@ impl<'a> Agent<'a> {
         let (Subject::Try(lock) | Subject::Wait(lock) | Subject::Reserve(lock)) = question.subject else {
             return self.adopt(stance, position).await;
         };
-        let position = match (self.acquire(lock, false).await?, question.subject) {
-            (Err(Denial::Busy), Subject::Try(_)) => return Ok(Verdict::Answer(false)),
-            (Err(Denial::Busy), _) if stance == Stance::YieldsTurn => return Ok(Verdict::Yield(lock)),
-            (Err(Denial::Busy), subject) => {
-                if stance == Stance::Waits && matches!(subject, Subject::Wait(_)) {
-                    // The holder may wait for a lock that this message has released.
-                    self.follow_database().await?;
+        let (started, was_held) = (Instant::now(), self.client.held().contains(&lock));
+        let time_left = || question.lock_timeout.map(|limit| limit.saturating_sub(started.elapsed()));
+        let mut patience = CATCH_UP;
+        loop {
+            let position = match (self.acquire(lock, false).await?, question.subject) {
+                (Err(Denial::Busy), Subject::Try(_)) => return Ok(Verdict::Answer(false)),
+                (Err(Denial::Busy), _) if stance == Stance::YieldsTurn => return Ok(Verdict::Yield(lock)),
+                (Err(Denial::Busy), subject) => {
+                    if stance == Stance::Waits && matches!(subject, Subject::Wait(_)) {
+                        // The holder may wait for a lock that this message has released.
+                        self.follow_database().await?;
+                    }
+                    self.wait(lock, stance, time_left()).await?
                 }
-                self.wait(lock, stance, question.lock_timeout).await?
+                (result, _) => result.map_err(errors::denied)?,
+            };
+            if timeout(patience, self.orderer.reached(position)).await.is_ok() {
+                return Ok(Verdict::Answer(true));
             }
-            (result, _) => result.map_err(errors::denied)?,
-        };
-        self.orderer.reached(position).await;
-        Ok(Verdict::Answer(true))
+            if !was_held {
+                // This server may be stuck, and the clients of the others must not wait for it.
+                let mut others = self.client.held();
+                others.remove(&lock);
+                self.client.retain(&others).await;
+            }
+            let caught_up = timeout(time_left().unwrap_or(Duration::MAX), self.orderer.reached(position));
+            caught_up.await.map_err(|_| errors::timed_out())?;
+            if was_held {
+                return Ok(Verdict::Answer(true));
+            }
+            // It makes progress. With a constant lag, its client would otherwise starve.
+            patience *= 2;
+        }
     }
 
     async fn wait(&self, lock: Lock, stance: Stance, lock_timeout: Option<Duration>) -> Result<u64, Message> {

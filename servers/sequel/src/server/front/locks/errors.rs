@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use super::WriteOutcome;
 use super::calls::MAX_CALLS;
 use crate::core::Answer;
 use crate::core::locks::{Denial, MAX_LOCKS};
@@ -15,9 +16,14 @@ pub(in crate::server::front) fn timed_out() -> Message {
     Message::error("55P03", "canceling statement due to lock timeout")
 }
 
-/// The form of an error that ends a session after a statement, which may have committed.
-pub(super) fn fatal(error: Message) -> Message {
-    Message { code: "08006".to_owned(), ..error }
+/// The form of an error that ends a session in place of a response, which may have been that of a write.
+pub(in crate::server::front) fn fatal(error: Message, write: Option<WriteOutcome>) -> Message {
+    let (code, outcome) = match write {
+        None => ("08006", ""),
+        Some(WriteOutcome::Committed) => ("08006", "; the last write is committed"),
+        Some(WriteOutcome::Unknown) => ("08007", "; the outcome of the last write is unknown"),
+    };
+    Message { code: code.to_owned(), message: error.message + outcome, ..error }
 }
 
 pub(super) fn lost() -> Message {

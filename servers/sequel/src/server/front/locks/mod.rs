@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 pub(super) use agent::{Agent, Job};
-pub(super) use errors::{explain_reply, timed_out};
+pub(super) use errors::{explain_reply, fatal, timed_out};
 
 use super::answers::warning;
 use super::group::Group;
@@ -21,6 +21,7 @@ use super::session::Session;
 use super::statements::Bound;
 use crate::core::locks::Lock;
 use crate::core::request::{Request, Work};
+use crate::core::{Answer, Reply};
 use crate::sql::{Kind, Locking, Reach, begins_with, parse_timeout};
 use crate::wire::{Frame, Message, error_field};
 use calls::Calls;
@@ -56,6 +57,25 @@ pub(super) struct SessionLocks {
     /// Whether the current transaction may have taken a lock without asking the cluster.
     may_have_bypassed: bool,
     is_warned: bool,
+    /// The outcome of the current message's last write, which the client may not have been told yet.
+    pub(super) last_write: Option<WriteOutcome>,
+}
+
+/// What became of a write that has not failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum WriteOutcome {
+    Committed,
+    Unknown,
+}
+
+impl WriteOutcome {
+    pub(super) const fn of(answer: &Answer) -> Option<Self> {
+        match answer {
+            Answer::Reply(Reply { failed: true, .. }) | Answer::NotOrdered(_) => None,
+            Answer::Reply(_) => Some(Self::Committed),
+            Answer::ResultLost | Answer::Unknown(_) => Some(Self::Unknown),
+        }
+    }
 }
 
 /// A call of `sequel.ask()`.

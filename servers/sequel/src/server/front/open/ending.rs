@@ -10,6 +10,7 @@ use crate::core::Answer;
 use crate::core::request::{Request, Work};
 use crate::core::turn::TurnScript;
 use crate::server::front::answers::{is_notices, refusal};
+use crate::server::front::locks::WriteOutcome;
 use crate::server::front::session::Session;
 use crate::server::front::settings::exact;
 use crate::server::front::turns::Command;
@@ -113,6 +114,7 @@ impl Session {
             if !matches!(stage, Some(Stage::Replication { commits: true })) {
                 return session.complete_block(steps, false);
             }
+            session.locks.last_write = WriteOutcome::of(&answer);
             match answer {
                 Answer::Reply(reply) if reply.failed => {
                     session.fail_commit(steps, reply.frames.concat().into());
