@@ -73,7 +73,8 @@ pub(crate) fn own_directory(data_dir: &Path, log_dir: &Path) -> Option<PathBuf> 
 pub(crate) fn prepare(source: &Source, server: &Config) -> Result<(), ImportError> {
     let (files, own) = (Files::list(source)?, &server.data_dir);
     activity::check_no_writer(&files)?;
-    if Directory::has_begun(own)? {
+    // A server that waits to rejoin has not begun again, but ZooKeeper's files lack all writes since the move.
+    if Directory::has_begun(own)? || Directory::has_set_data_aside(own)? {
         // A server that began empty has no inventory, and must not ignore data that has appeared since.
         let changed = match Inventory::read(own)? {
             Some(inventory) => inventory.changed(&files)?,

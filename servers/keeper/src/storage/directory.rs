@@ -76,6 +76,18 @@ impl DataDirectory {
         self.path().join(SNAPSHOTS)
     }
 
+    /// Whether it has a snapshot or a segment of a log.
+    pub(super) fn has_data_files(&self) -> Result<bool, DirectoryError> {
+        for folder in [self.snapshots(), self.log()].iter().filter(|folder| folder.exists()) {
+            for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
+                if entry.map_err(io_error("list", folder))?.file_name().to_str().is_some_and(is_data_file) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// The staging folder that will replace this one.
     pub(super) fn staging(&self, folder: &str) -> PathBuf {
         self.path().join(format!("{folder}.new"))

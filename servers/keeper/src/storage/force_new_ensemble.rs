@@ -128,8 +128,12 @@ impl DataDirectory {
     }
 
     fn has_begun(&self) -> Result<bool, OpenError> {
-        let is_member = Identity::read(self.path())?.is_some_and(|identity| identity.has_begun);
-        Ok(self.version == SINGLE || (is_member && !Provenance::read(self.path())?.is_candidate))
+        Ok(match Identity::read(self.path())? {
+            _ if self.version == SINGLE => true,
+            Some(identity) => identity.has_begun && !Provenance::read(self.path())?.is_candidate,
+            // The loss of that one file must not make the data replaceable.
+            None => self.has_data_files()?,
+        })
     }
 }
 
@@ -192,7 +196,7 @@ mod tests {
     fn a_rescue_runs_once_or_is_refused_but_is_never_skipped_for_an_empty_directory() {
         let (top, options) = (tempfile::tempdir().expect("a directory"), Options::default());
         let [old, waited, member] = ["old", "waited", "member"].map(|name| top.path().join(name));
-        drop(Directory::open(&old, options.clone(), 1, true).expect("opened"));
+        crate::storage::tests::open(&old).storage.close();
         drop(Directory::open(&waited, options.clone(), 1, false).expect("opened"));
         let mut joined = Directory::open(&member, options.clone(), 1, false).expect("opened");
         let ensemble = Identity::new(2, true).ensemble;

@@ -204,6 +204,11 @@ impl Directory {
         let directory = DataDirectory::open(dir, &options.faults)?;
         let identity = match Identity::read(dir)? {
             Some(identity) => identity,
+            // With a new identity, the data would count as that of a server that has not begun, and be replaced.
+            None if directory.version != SINGLE && directory.has_data_files()? => {
+                let (path, reason) = (dir.join(identity::IDENTITY), "it is missing".to_owned());
+                return Err(DirectoryError::Format { path, reason }.into());
+            }
             None => {
                 // A directory of an earlier version belongs to a standalone server.
                 let identity = Identity::new(server, is_standalone || directory.version == SINGLE);

@@ -12,7 +12,7 @@ use super::directory::{DataDirectory, DirectoryError, LOG, SNAPSHOTS, io_error, 
 use super::disk::Faults;
 use super::identity::IDENTITY;
 use super::provenance::{PROVENANCE, RESCUED};
-use super::{Identity, OpenError, Options};
+use super::{Directory, Identity, OpenError, Options};
 use crate::core::ensemble::Provenance;
 use crate::core::state::State;
 
@@ -30,6 +30,13 @@ pub(crate) enum Old {
     Keep,
     /// It is deleted, because it is empty, or a copy of imported or restored files.
     Discard,
+}
+
+impl Directory {
+    /// Whether the server of this directory has given way to another, and has data that a rescue can still use.
+    pub(crate) fn has_set_data_aside(dir: &Path) -> Result<bool, OpenError> {
+        Ok(dir.join(SUPERSEDED).exists() && Provenance::read(dir)?.has_given_way)
+    }
 }
 
 impl DataDirectory {

@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use quorumkv_node::log::{entry_id, read_entries};
-use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::{ClusterId, EntryId};
 use quorumkv_wal as wal;
 
 use super::directory::{DataDirectory, DirectoryError, SINGLE};
@@ -19,6 +19,9 @@ use crate::core::state::State;
 
 /// The bytes of the log to read at once.
 const REPLAY_BYTES: u64 = 4 << 20;
+
+/// The file with which an operator accepts a source that has lost its log.
+const INCOMPLETE: &str = "incomplete";
 
 /// What `--rescue` has to do.
 pub(crate) enum RescuePlan {
@@ -60,7 +63,7 @@ impl RescuePlan {
             return Err(OpenError::Rescue("--data-dir must be another, empty directory".to_owned()));
         }
         let (target, mark) = (DataDirectory::open(dir, &options.faults)?, rescued_by(from)?);
-        if target.version == SINGLE {
+        if target.version == SINGLE || (Identity::read(dir)?.is_none() && target.has_data_files()?) {
             return Err(OpenError::Rescue(format!("{} has data: --data-dir must be empty", dir.display())));
         }
         // A server that has only waited for the others has no data.
@@ -148,10 +151,13 @@ fn mark_earlier_rescue(
 /// Reads the newest snapshot and the log after it, and changes neither.
 fn read_holdings(directory: &DataDirectory, identity: &Identity) -> Result<Holdings, OpenError> {
     let mut snapshots = snapshot::list(&directory.snapshots()).map_err(OpenError::Snapshot)?;
+    let newest = snapshots.last().map(|newest| newest.version);
     let (found, _) = load_newest(&directory.snapshots(), &mut snapshots)?;
     let first = identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, Ensemble::configuration);
     let mut holdings = Holdings::new(found.unwrap_or_else(|| State::first(first)), &[]);
-    if let Some((reader, log)) = wal::Log::read_only(directory.log())? {
+    let log = wal::Log::read_only(directory.log())?;
+    let has_lost_log = log.is_none();
+    if let Some((reader, log)) = log {
         // A log that ends in an earlier epoch than the snapshot was replaced by it.
         while holdings.state().applied.version.get() < log.last.version
             && holdings.state().applied < entry_id(log.last)
@@ -162,7 +168,27 @@ fn read_holdings(directory: &DataDirectory, identity: &Identity) -> Result<Holdi
             }
         }
     }
+    // Even a damaged snapshot proves how far the server had come.
+    if has_lost_log || Some(holdings.state().applied.version.get()) < newest {
+        check_loss_is_accepted(directory.path(), holdings.state())?;
+    }
     Ok(holdings)
+}
+
+/// A partial copy, or a volume that is not mounted, looks like a lost log. So only the operator can accept the loss.
+fn check_loss_is_accepted(dir: &Path, state: &State) -> Result<(), OpenError> {
+    let (marker, dir, zxid) = (dir.join(INCOMPLETE), dir.display(), state.tree.last_zxid());
+    if state.applied == EntryId::ZERO {
+        Err(OpenError::Rescue(format!("{dir} has lost its log, and has no undamaged snapshot")))
+    } else if marker.exists() {
+        tracing::warn!("{dir} has lost its log after zxid {zxid:#x}: continuing without the later writes");
+        Ok(())
+    } else {
+        Err(OpenError::Rescue(format!(
+            "{dir} has lost its log after zxid {zxid:#x}: restore its folder `log`, or rescue another server. To give up the later writes, create the file {}",
+            marker.display()
+        )))
+    }
 }
 
 fn ensemble_of(identity: &Identity) -> Option<ClusterId> {

@@ -11,7 +11,10 @@ use self::writer::{History, PADDING, compressed, encoded, jute, log_of, sealed};
 use super::error::Problem;
 use super::snapshot::Compression;
 use super::*;
+use crate::core::ensemble::{Obstacle, Provenance};
 use crate::core::txn::{Change, Txn};
+use crate::server::Server;
+use crate::storage::Old;
 
 pub(super) const COMPRESSIONS: [Compression; 3] = [Compression::None, Compression::Gzip, Compression::Snappy];
 
@@ -254,11 +257,25 @@ async fn the_import_is_repeated_until_the_keeper_has_served_and_later_changes_ar
         zookeeper.write("log.1", &log_of(&history.txns[..length]));
         prepare().expect("imported");
     }
-    crate::server::Server::start(config.clone()).await.expect("started").stop().await.expect("stopped");
+    Server::start(config.clone()).await.expect("started").stop().await.expect("stopped");
     prepare().expect("nothing has changed");
     zookeeper.write("log.1", &log_of(&history.txns));
     assert!(matches!(prepare(), Err(ImportError::Diverged { path, .. }) if path.ends_with("log.1")));
     fs::remove_dir_all(zookeeper.path("")).expect("removed");
     prepare().expect("the files of ZooKeeper may be deleted");
     assert_eq!(own_directory(data_dir, log_dir), Some(config.data_dir));
+}
+
+#[tokio::test]
+async fn a_server_that_has_set_its_data_aside_does_not_import_again() {
+    let zookeeper = ZooKeeper::of(&History::random(8, 9));
+    let Source { data_dir, log_dir, .. } = &zookeeper.source;
+    let config = Config { port: 0, ..Config::new(own_directory(data_dir, log_dir).expect("taken over")) };
+    prepare(&zookeeper.source, &config).expect("imported");
+    Server::start(config.clone()).await.expect("started").stop().await.expect("stopped");
+    let rejoining = Provenance { has_given_way: true, ..Provenance::default() };
+    Directory::reset(&config.data_dir, &config.storage, 1, &rejoining, Old::Keep).expect("set aside");
+    prepare(&zookeeper.source, &config).expect("nothing has changed");
+    let Err(error) = Server::start(config).await else { panic!("it serves the tree from before the move") };
+    assert!(error.to_string().contains(&Obstacle::NeedsList.to_string()), "{error}");
 }

@@ -1,15 +1,15 @@
-//! Rescues and replacements that are interrupted at each of their disk operations.
+//! Rescues and replacements that are interrupted at each of their disk operations, or find files missing.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, io};
 
-use super::small;
+use super::{open, small};
 use crate::core::ensemble::Provenance;
 use crate::core::tree::Tree;
 use crate::core::txn::{Change, Txn};
-use crate::storage::{Directory, Faults, Old, OpenError, Options, Seed, Storage};
+use crate::storage::{Directory, Faults, Old, OpenError, Options, Seed, Storage, snapshot};
 
 const SESSION: i64 = 7;
 
@@ -83,4 +83,58 @@ fn a_source_that_cannot_be_marked_is_not_rescued() {
     let result = Directory::rescue(&old, &new, &failing(move |path| path.starts_with(&source)), 1);
     assert!(matches!(result, Err(OpenError::Rescue(text)) if text.contains("must be writable")));
     assert!(!is_filled(&new));
+}
+
+/// A directory with 50 transactions in a snapshot, and 10 more in its log.
+fn used(dir: &Path) {
+    let mut server = open(dir);
+    server.write_to(50);
+    server.snapshot();
+    server.write_to(60);
+    server.storage.close();
+}
+
+fn refusal(from: &Path, to: &Path) -> String {
+    let error = Directory::rescue(from, to, &small(), 1).expect_err("it is refused");
+    assert!(!from.join("rescued").exists());
+    error.to_string()
+}
+
+#[test]
+fn a_source_without_its_log_is_rescued_only_if_the_operator_accepts_the_loss() {
+    let top = tempfile::tempdir().expect("a directory");
+    let [old, new] = ["old", "new"].map(|name| top.path().join(name));
+    used(&old);
+    fs::remove_dir_all(old.join("log")).expect("removed");
+    assert!(refusal(&old, &new).contains("has lost its log after zxid 0x32"));
+    fs::create_dir(old.join("log")).expect("created");
+    assert!(refusal(&old, &new).ends_with("old/incomplete"));
+
+    fs::write(old.join("incomplete"), "").expect("written");
+    let file = snapshot::path(&old.join("snapshots"), 50);
+    let intact = fs::read(&file).expect("read");
+    fs::write(&file, &intact[..intact.len() / 2]).expect("written");
+    assert!(refusal(&old, &new).contains("has no undamaged snapshot"));
+    fs::remove_file(&file).expect("removed");
+    assert!(refusal(&old, &new).contains("has no undamaged snapshot"));
+    fs::write(&file, intact).expect("written");
+    assert!(Directory::rescue(&old, &new, &small(), 1).expect("rescued"));
+    let tree = open(&new).state.tree;
+    assert!(tree.get("/node-50").is_some() && tree.get("/node-51").is_none());
+}
+
+#[test]
+fn a_target_that_has_lost_its_identity_keeps_its_data() {
+    let top = tempfile::tempdir().expect("a directory");
+    let [source, target] = ["source", "target"].map(|name| top.path().join(name));
+    fill(&source);
+    used(&target);
+    let (identity, aside) = (target.join("node.json"), top.path().join("node.json"));
+    fs::rename(&identity, &aside).expect("moved");
+    assert!(refusal(&source, &target).contains("has data"));
+    Directory::seed(&target, &small(), Tree::new(), (0, 1), Seed::Restore).expect_err("it has data");
+    let Err(error) = Directory::open(&target, small(), 1, false) else { panic!("it has a new identity") };
+    assert!(error.to_string().contains("node.json"), "{error}");
+    fs::rename(&aside, &identity).expect("moved");
+    open(&target).assert_holds(60);
 }
