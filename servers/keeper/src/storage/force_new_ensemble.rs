@@ -128,12 +128,8 @@ impl DataDirectory {
     }
 
     fn has_begun(&self) -> Result<bool, OpenError> {
-        Ok(match Identity::read(self.path())? {
-            _ if self.version == SINGLE => true,
-            Some(identity) => identity.has_begun && !Provenance::read(self.path())?.is_candidate,
-            // The loss of that one file must not make the data replaceable.
-            None => self.has_data_files()?,
-        })
+        let is_member = self.identity()?.is_some_and(|identity| identity.has_begun);
+        Ok(self.version == SINGLE || (is_member && !Provenance::read(self.path())?.is_candidate))
     }
 }
 

@@ -9,7 +9,7 @@ use quorumkv_replica::TargetMembers;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::directory::{DirectoryError, io_error};
+use super::directory::{DataDirectory, DirectoryError, SINGLE, io_error};
 use super::disk::Faults;
 use crate::core::ensemble::{Ensemble, Identity, InitialMember};
 
@@ -37,6 +37,19 @@ impl Identity {
     /// Writes the identity atomically.
     pub(super) fn write(&self, directory: &Path, faults: &Faults) -> Result<(), DirectoryError> {
         write_json(&directory.join(IDENTITY), self, faults)
+    }
+}
+
+impl DataDirectory {
+    /// Its identity, if it has one. Data without one is an error, because it would count as a new server's.
+    pub(super) fn identity(&self) -> Result<Option<Identity>, DirectoryError> {
+        match Identity::read(self.path())? {
+            None if self.version != SINGLE && self.has_data_files()? => Err(DirectoryError::Format {
+                path: self.path().join(IDENTITY),
+                reason: "it is missing".to_owned(),
+            }),
+            identity => Ok(identity),
+        }
     }
 }
 

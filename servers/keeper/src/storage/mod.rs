@@ -108,7 +108,7 @@ pub enum OpenError {
     #[error("the log cannot be read: {}", chain(.0))]
     Read(#[from] wal::ReadError),
     /// The log cannot be used.
-    #[error("the log cannot be used: {}", chain(.0))]
+    #[error("the log cannot be used: {}{}", chain(.0), if matches!(.0, OpenLogError::Missing) { RESTORE } else { "" })]
     Replica(OpenLogError),
     /// A directory of an earlier version cannot be converted. It is unchanged.
     #[error("cannot convert the data directory to its new format; it is unchanged: {0}")]
@@ -191,7 +191,6 @@ pub struct Directory {
     directory: DataDirectory,
     options: Options,
     identity: Identity,
-    has_list: bool,
 }
 
 impl Directory {
@@ -202,13 +201,8 @@ impl Directory {
     /// See [`OpenError`]. Nothing is lost then.
     pub fn open(dir: &Path, options: Options, server: u8, is_standalone: bool) -> Result<Self, OpenError> {
         let directory = DataDirectory::open(dir, &options.faults)?;
-        let identity = match Identity::read(dir)? {
+        let identity = match directory.identity()? {
             Some(identity) => identity,
-            // With a new identity, the data would count as that of a server that has not begun, and be replaced.
-            None if directory.version != SINGLE && directory.has_data_files()? => {
-                let (path, reason) = (dir.join(identity::IDENTITY), "it is missing".to_owned());
-                return Err(DirectoryError::Format { path, reason }.into());
-            }
             None => {
                 // A directory of an earlier version belongs to a standalone server.
                 let identity = Identity::new(server, is_standalone || directory.version == SINGLE);
@@ -216,7 +210,7 @@ impl Directory {
                 identity
             }
         };
-        let mut opened = Self { directory, options, identity, has_list: false };
+        let mut opened = Self { directory, options, identity };
         if opened.directory.version == SINGLE {
             convert::convert(&opened.directory, &opened.options, opened.identity.node, opened.first())?;
             opened.directory.version = directory::VERSION;
@@ -230,11 +224,9 @@ impl Directory {
         &self.identity
     }
 
-    /// Records that the server was started with a server list. It may vote with others from now on, so its
-    /// log must exist at later starts.
-    pub const fn expect_others(&mut self) {
-        self.has_list = true;
-    }
+    /// Does nothing: once any server has opened its log, that must exist. Released programs call it.
+    #[doc(hidden)]
+    pub const fn expect_others(&mut self) {}
 
     /// Persists what this server has learned about its ensemble. Blocks.
     ///
@@ -270,7 +262,7 @@ impl Storage {
         on_failure: OnFailure,
     ) -> Result<(Self, Opened), OpenError> {
         let first = directory.first();
-        let Directory { directory, options, identity, has_list } = directory;
+        let Directory { directory, options, identity } = directory;
         let found = recover::recover(
             &directory,
             &options,
@@ -280,7 +272,7 @@ impl Storage {
             on_durable,
             Arc::clone(&on_failure),
         )?;
-        if has_list && !identity.has_log {
+        if !identity.has_log {
             Identity { has_log: true, ..identity }.write(directory.path(), &options.faults)?;
         }
         let Recovery { state, recovered, log, snapshots, logged_bytes } = found;

@@ -55,7 +55,8 @@ pub(super) fn recover(
     let known_durable = if is_standalone { newest } else { 0 };
     let replayed = if is_standalone { replay(&directory.log(), &mut state)? } else { 0 };
     let log_options = LogOptions {
-        must_exist: identity.has_log,
+        // With a version that it has reached, the log itself reports the loss, and more precisely.
+        must_exist: identity.has_log && known_durable == 0,
         files: wal::Options {
             segment_bytes: options.segment_bytes,
             // Much less arrives during one sync, and the memory of a group is never freed.

@@ -63,11 +63,11 @@ impl RescuePlan {
             return Err(OpenError::Rescue("--data-dir must be another, empty directory".to_owned()));
         }
         let (target, mark) = (DataDirectory::open(dir, &options.faults)?, rescued_by(from)?);
-        if target.version == SINGLE || (Identity::read(dir)?.is_none() && target.has_data_files()?) {
+        if target.version == SINGLE {
             return Err(OpenError::Rescue(format!("{} has data: --data-dir must be empty", dir.display())));
         }
         // A server that has only waited for the others has no data.
-        if let Some(present) = Identity::read(dir)?.filter(|present| present.has_begun) {
+        if let Some(present) = target.identity()?.filter(|present| present.has_begun) {
             if mark.is_none() && !present.is_single() {
                 let problem = "has joined an ensemble: --data-dir must be empty";
                 return Err(OpenError::Rescue(format!("{} {problem}", dir.display())));
@@ -95,7 +95,7 @@ impl RescuePlan {
             return Err(no_data());
         }
         let source = DataDirectory::open(from, &options.faults).map_err(unwritable)?;
-        let identity = Identity::read(from)?.filter(|lost| lost.has_begun).ok_or_else(no_data)?;
+        let identity = source.identity()?.filter(|lost| lost.has_begun).ok_or_else(no_data)?;
         let holdings = read_holdings(&source, &identity)?;
         let mut situation = Situation::new(identity, Provenance::read(from)?, None);
         situation.loaded(&holdings);
@@ -179,7 +179,9 @@ fn read_holdings(directory: &DataDirectory, identity: &Identity) -> Result<Holdi
 fn check_loss_is_accepted(dir: &Path, state: &State) -> Result<(), OpenError> {
     let (marker, dir, zxid) = (dir.join(INCOMPLETE), dir.display(), state.tree.last_zxid());
     if state.applied == EntryId::ZERO {
-        Err(OpenError::Rescue(format!("{dir} has lost its log, and has no undamaged snapshot")))
+        Err(OpenError::Rescue(format!(
+            "{dir} has lost its log, and has no undamaged snapshot: rescue another server, or restore a backup"
+        )))
     } else if marker.exists() {
         tracing::warn!("{dir} has lost its log after zxid {zxid:#x}: continuing without the later writes");
         Ok(())

@@ -23,7 +23,7 @@ pub struct Identity {
     /// Whether the server participates in the ensemble. From then on, the log determines the members.
     #[serde(default)]
     pub has_begun: bool,
-    /// Whether the server may have voted with others since, in which case its log must exist.
+    /// Whether the server has opened its log, which must exist from then on.
     #[serde(default)]
     pub has_log: bool,
 }

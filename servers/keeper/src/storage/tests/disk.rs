@@ -59,9 +59,14 @@ fn the_entries_of_all_new_directories_are_durable() {
         synced(&data),
         (Operation::Create, identity.clone()),
         (Operation::Sync, identity.clone()),
-        (Operation::Rename, identity),
+        (Operation::Rename, identity.clone()),
         synced(&data),
         // and with that of the log.
+        synced(&data),
+        // Only then does the identity require the log.
+        (Operation::Create, identity.clone()),
+        (Operation::Sync, identity.clone()),
+        (Operation::Rename, identity),
         synced(&data),
     ];
     assert_eq!(recorder.take(), expected);

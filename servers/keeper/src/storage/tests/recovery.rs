@@ -183,6 +183,15 @@ fn a_log_that_ends_before_the_snapshot_or_is_gone_is_refused() {
 }
 
 #[test]
+fn a_log_that_is_lost_before_the_first_snapshot_is_reported() {
+    let dir = tempfile::tempdir().expect("a directory");
+    open(dir.path()).write_to(50);
+    fs::remove_dir_all(dir.path().join("log")).expect("removed");
+    let error = refused(dir.path()).to_string();
+    assert!(error.contains("the log is missing") && error.contains("restore the data directory"), "{error}");
+}
+
+#[test]
 fn a_torn_tail_of_the_log_is_discarded() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut server = open(dir.path());

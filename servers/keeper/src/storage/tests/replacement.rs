@@ -131,7 +131,8 @@ fn a_target_that_has_lost_its_identity_keeps_its_data() {
     used(&target);
     let (identity, aside) = (target.join("node.json"), top.path().join("node.json"));
     fs::rename(&identity, &aside).expect("moved");
-    assert!(refusal(&source, &target).contains("has data"));
+    assert!(refusal(&source, &target).contains("node.json (it is missing)"));
+    assert!(refusal(&target, &top.path().join("new")).contains("node.json (it is missing)"));
     Directory::seed(&target, &small(), Tree::new(), (0, 1), Seed::Restore).expect_err("it has data");
     let Err(error) = Directory::open(&target, small(), 1, false) else { panic!("it has a new identity") };
     assert!(error.to_string().contains("node.json"), "{error}");
