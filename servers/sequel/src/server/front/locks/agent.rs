@@ -30,6 +30,9 @@ const ANSWER_AGAIN: Duration = Duration::from_secs(1);
 /// How long a server at first keeps a lock that its client cannot have yet, because the database lacks earlier writes.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
+/// The part of that which even a shorter `lock_timeout` allows, so that the usual lag does not fail a free lock.
+const MIN_CATCH_UP: Duration = Duration::from_millis(250);
+
 /// How long the database may hang while a session has a lock, and waits for the monitor.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -205,7 +208,8 @@ impl<'a> Agent<'a> {
                 }
                 (result, _) => result.map_err(errors::denied)?,
             };
-            if timeout(patience, self.orderer.reached(position)).await.is_ok() {
+            let limit = time_left().map_or(patience, |left| left.clamp(MIN_CATCH_UP, patience));
+            if timeout(limit, self.orderer.reached(position)).await.is_ok() {
                 return Ok(Verdict::Answer(true));
             }
             if !was_held {
