@@ -55,6 +55,7 @@ pub(super) async fn join(
     let port = PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
     if let Some(list) = &config.ensemble {
         listen(config, list, &port).await?;
+        directory.expect_others();
         if !directory.identity().has_begun {
             directory = bootstrap::run(directory, config, list, &local, &peers.dialer).await?;
         }

@@ -191,6 +191,7 @@ pub struct Directory {
     directory: DataDirectory,
     options: Options,
     identity: Identity,
+    has_list: bool,
 }
 
 impl Directory {
@@ -210,7 +211,7 @@ impl Directory {
                 identity
             }
         };
-        let mut opened = Self { directory, options, identity };
+        let mut opened = Self { directory, options, identity, has_list: false };
         if opened.directory.version == SINGLE {
             convert::convert(&opened.directory, &opened.options, opened.identity.node, opened.first())?;
             opened.directory.version = directory::VERSION;
@@ -224,9 +225,11 @@ impl Directory {
         &self.identity
     }
 
-    /// Does nothing: once any server has opened its log, that must exist. Released programs call it.
-    #[doc(hidden)]
-    pub const fn expect_others(&mut self) {}
+    /// Records that the server was started with a server list. It may vote with others from now on, so it
+    /// does not start unless it has recorded that its log must exist.
+    pub const fn expect_others(&mut self) {
+        self.has_list = true;
+    }
 
     /// Persists what this server has learned about its ensemble. Blocks.
     ///
@@ -262,7 +265,7 @@ impl Storage {
         on_failure: OnFailure,
     ) -> Result<(Self, Opened), OpenError> {
         let first = directory.first();
-        let Directory { directory, options, identity } = directory;
+        let Directory { directory, options, identity, has_list } = directory;
         let found = recover::recover(
             &directory,
             &options,
@@ -272,8 +275,15 @@ impl Storage {
             on_durable,
             Arc::clone(&on_failure),
         )?;
-        if !identity.has_log {
-            Identity { has_log: true, ..identity }.write(directory.path(), &options.faults)?;
+        if !identity.has_log
+            && let Err(error) =
+                (Identity { has_log: true, ..identity }).write(directory.path(), &options.faults)
+        {
+            if has_list {
+                return Err(error.into());
+            }
+            // A standalone server has no votes to forget, and has to start on a full disk.
+            tracing::warn!("{error}; the next start will try again");
         }
         let Recovery { state, recovered, log, snapshots, logged_bytes } = found;
         let snapshots =

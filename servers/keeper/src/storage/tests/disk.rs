@@ -41,6 +41,21 @@ impl Recorder {
 }
 
 #[test]
+fn only_a_standalone_server_starts_without_recording_its_log() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(Directory::open(dir.path(), small(), 0, true).expect("opened"));
+    let hook = |_, path: &Path| {
+        if path.ends_with("node.json.new") { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    };
+    let full = Options { faults: Faults { hook: Some(Arc::new(hook)), free_bytes: None }, ..small() };
+    open_with(dir.path(), full.clone()).expect("opened").storage.close();
+    let mut listed = Directory::open(dir.path(), full, 0, true).expect("opened");
+    listed.expect_others();
+    let opened = Storage::open(listed, Arc::default(), |_, _| {}, Arc::new(|_| {}));
+    assert!(matches!(opened, Err(OpenError::Directory(_))));
+}
+
+#[test]
 fn the_entries_of_all_new_directories_are_durable() {
     let dir = tempfile::tempdir().expect("a directory");
     let recorder = Recorder::default();
