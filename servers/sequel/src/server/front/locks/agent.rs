@@ -224,7 +224,7 @@ impl<'a> Agent<'a> {
                 return Ok(Verdict::Answer(true));
             }
             // It makes progress. With a constant lag, its client would otherwise starve.
-            patience *= 2;
+            patience = patience.saturating_mul(2);
         }
     }
 
