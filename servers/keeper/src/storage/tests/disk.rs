@@ -16,7 +16,7 @@ use crate::core::state::State;
 use crate::core::tree::Tree;
 use crate::core::txn::{Change, Txn};
 use crate::storage::recover::entry_at;
-use crate::storage::{Faults, OpenError, Options, snapshot};
+use crate::storage::{Directory, Faults, OpenError, Options, Storage, snapshot};
 
 /// The operations on the disk, without those on the log's own files.
 #[derive(Clone, Default)]
@@ -45,7 +45,7 @@ fn only_a_standalone_server_starts_without_recording_its_log() {
     let dir = tempfile::tempdir().expect("a directory");
     drop(Directory::open(dir.path(), small(), 0, true).expect("opened"));
     let hook = |_, path: &Path| {
-        if path.ends_with("node.json.new") { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if path.ends_with("node.json.new") { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     };
     let full = Options { faults: Faults { hook: Some(Arc::new(hook)), free_bytes: None }, ..small() };
     open_with(dir.path(), full.clone()).expect("opened").storage.close();
