@@ -176,7 +176,9 @@ fn compare(
             about.id
         )),
         // It may have stopped before its database stored the log's id.
-        None if !about.empty && about.founder == name && !founded => Ok(Admission::New(about.id.clone())),
+        None if !about.empty && !identity.empty && about.founder == name && !founded => {
+            Ok(Admission::New(about.id.clone()))
+        }
         None if !identity.empty => refused(format!(
             "this database has tables, but the log began without them. Use an empty database, or {COPY}"
         )),
@@ -223,5 +225,7 @@ mod tests {
         assert!(said(about(true), other_kind, 0).contains("are for SQLite, and this database is PostgreSQL"));
         let founder = compare(&about(false), "db1", &identity(None, false), false, 0);
         assert_eq!(founder, Ok(Admission::New("a".to_owned())), "the log begins with its tables");
+        let emptied = compare(&about(false), "db1", &identity(None, true), false, 0);
+        assert!(emptied.is_err_and(|error| error.to_string().contains("already had tables")));
     }
 }
