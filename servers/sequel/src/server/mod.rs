@@ -42,7 +42,9 @@ use crate::core::turn::{Grant, OpenTurn, TurnScript};
 use crate::core::{Answer, Hold, Input};
 use crate::server::front::{Backend, Front, Readers, TurnLimits};
 use crate::storage::Installation;
-use crate::storage::postgres::{self, Address, Budget, CatalogCache, LockMonitor, Redefinitions, hazards};
+use crate::storage::postgres::{
+    self, Address, Budget, CatalogCache, LockMonitor, Postmaster, Redefinitions, hazards,
+};
 use crate::storage::sqlite::{self, Sessions};
 
 use admin::Admin;
@@ -271,12 +273,13 @@ impl Server {
             DatabaseLocation::Postgres(address) => {
                 let applier = postgres::Applier::new(address.clone(), format!("sequeld {}", config.name))
                     .with_redefinitions(context.redefinitions.clone());
+                let postmaster = applier.postmaster();
                 tasks.spawn(DatabaseTask::new(applier, context).run());
-                Backend::Postgres(address.clone())
+                (Backend::Postgres(address.clone()), Some(postmaster))
             }
             DatabaseLocation::Sqlite(path) => {
                 tasks.spawn(DatabaseTask::new(sqlite::Applier::new(path.clone()), context).run());
-                Backend::Sqlite(Sessions::new(path.clone()))
+                (Backend::Sqlite(Sessions::new(path.clone())), None)
             }
         };
         let owner = Owner::new(received, steps, interrupts, status_sender);
@@ -358,7 +361,7 @@ impl Server {
 /// Spawns the tasks for clients and for the admin endpoints.
 fn serve(
     config: Config,
-    backend: Backend,
+    (backend, postmaster): (Backend, Option<Postmaster>),
     redefinitions: Redefinitions,
     orderer: &Orderer,
     listener: Listener,
@@ -367,11 +370,11 @@ fn serve(
 ) -> Drain {
     let drain = Drain::default();
     let (mut budget, mut catalog, mut locks) = (None, None, None);
-    if let DatabaseLocation::Postgres(address) = config.database.clone() {
-        budget = config.max_cost.map(|most| Budget::new(address.clone(), most));
-        catalog = Some(CatalogCache::new(address.clone(), redefinitions));
+    if let (DatabaseLocation::Postgres(address), Some(postmaster)) = (config.database.clone(), &postmaster) {
+        budget = config.max_cost.map(|most| Budget::new(postmaster.clone(), most));
+        catalog = Some(CatalogCache::new(postmaster.clone(), redefinitions));
         let service = Arc::new(Locks::new(orderer.clone()));
-        let (monitor, monitoring) = LockMonitor::new(address.clone());
+        let (monitor, monitoring) = LockMonitor::new(postmaster.clone());
         locks = Some((Arc::clone(&service), monitor));
         tasks.spawn(async move {
             tokio::join!(service.run(), monitoring);
@@ -396,6 +399,7 @@ fn serve(
             }
         },
         backend,
+        postmaster,
         orderer: orderer.clone(),
         security: config.security.clone(),
         readers: config.readers,

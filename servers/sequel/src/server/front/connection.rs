@@ -22,7 +22,7 @@ use super::session::Session;
 use super::startup::{self, Startup, StartupError, reject};
 use super::turns::TurnLimits;
 use crate::server::{Locks, Orderer};
-use crate::storage::postgres::{Budget, CatalogCache, Connected, LockMonitor};
+use crate::storage::postgres::{Budget, CatalogCache, Connected, LockMonitor, Postmaster};
 use crate::wire::{Body, Message};
 
 /// How long a client may take to log in.
@@ -32,7 +32,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a client waits for a server that is catching up.
-pub(super) const REPLAY_WAIT: Duration = Duration::from_secs(30);
+const REPLAY_WAIT: Duration = Duration::from_secs(30);
 
 /// The number of characters of a user's or an application's name that describe a client.
 const MAX_NAME_CHARS: usize = 63;
@@ -42,6 +42,8 @@ const MAX_NAME_CHARS: usize = 63;
 pub struct Front {
     /// The target of reads.
     pub backend: Backend,
+    /// The PostgreSQL that applies the writes.
+    pub postmaster: Option<Postmaster>,
     /// The target of writes.
     pub orderer: Orderer,
     /// TLS and logins.
@@ -189,7 +191,7 @@ impl Front {
             let reason = "replication connections are not supported; connect to the database directly";
             return Err(Message::error("0A000", reason));
         }
-        self.orderer.served_within(REPLAY_WAIT).await.map_err(|reason| Message::error("57P03", reason))?;
+        self.wait_until_serving().await?;
         let backend = &*self.backend_for(session.rights)?;
         if let Backend::Postgres(address) = backend
             && let Some(options) = address.options()
@@ -202,13 +204,22 @@ impl Front {
             settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
             settings.push((super::locks::CALLER.to_owned(), "ask".to_owned()));
         }
-        let connected = backend.open(&settings).await?;
+        let mut connected = backend.open(&settings).await?;
+        if let Some(postmaster) = &self.postmaster {
+            session.replaced = postmaster.confirm(&mut connected).await?;
+            self.wait_until_serving().await?;
+        }
         let is_superuser = || connected.greeting.iter().any(|frame| frame.body() == b"is_superuser\0on\0");
         if matches!((backend, session.rights), (Backend::Postgres(_), Rights::Read)) && is_superuser() {
             let reason = "the role of --reader-database is a superuser: give it one that can only read";
             return Err(Message::error("F0000", reason));
         }
         Ok(connected)
+    }
+
+    /// Waits for a server that is catching up.
+    pub(super) async fn wait_until_serving(&self) -> Result<(), Message> {
+        self.orderer.served_within(REPLAY_WAIT).await.map_err(|reason| Message::error("57P03", reason))
     }
 
     /// The database of the sessions with these rights.

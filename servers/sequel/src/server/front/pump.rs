@@ -14,7 +14,7 @@ use tokio::sync::futures::Notified;
 use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::connection::{CLOSE_TIMEOUT, Front, REPLAY_WAIT};
+use super::connection::{CLOSE_TIMEOUT, Front};
 use super::locks::{self, Agent, Job, WriteOutcome};
 use super::session::Session;
 use super::startup;
@@ -84,6 +84,7 @@ impl Front {
             received,
             database,
             answers: BytesMut::with_capacity(DATABASE_BUFFER),
+            replaced: Box::pin(session.replaced.clone().cancelled_owned()),
             session,
             description: &description,
             turn: Slot::Empty,
@@ -112,6 +113,7 @@ struct Pump<'a> {
     received: BytesMut,
     database: stream::Stream,
     answers: BytesMut,
+    replaced: Pin<Box<WaitForCancellationFutureOwned>>,
     session: &'a mut Session,
     description: &'a str,
     turn: Slot<'a>,
@@ -208,11 +210,11 @@ impl Pump<'_> {
                 startup::send(client, &session.to_client).await?;
                 session.to_client.clear();
                 // The database has lost commits, so it may show older data than this client has seen.
-                front
-                    .orderer
-                    .served_within(REPLAY_WAIT)
-                    .await
-                    .map_err(|reason| Message::error("57P03", reason))?;
+                front.wait_until_serving().await?;
+            }
+            if session.replaced.is_cancelled() {
+                // `await_event` ends the session, after the answers to its earlier messages.
+                break;
             }
             migration::on_message(message.tag(), message.body().len()).await;
             session.on_client(message);
@@ -293,6 +295,7 @@ impl Pump<'_> {
             }
             // The database may have to send responses before it can read more.
             sent = database.write.send(&mut session.to_database), if has_output => sent?,
+            () = &mut self.replaced => return Err(session.closed_by_database().into()),
             event = turn.event(limits, awaits_client), if turn.is_held() || awaits_turn => {
                 self.on_turn_event(event).await?;
             }

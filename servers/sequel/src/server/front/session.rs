@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use tokio_util::sync::CancellationToken;
 
 use super::answers::{hidden_write, interactive_write, malformed_message, warning};
 use super::effects::Route;
@@ -28,6 +29,8 @@ use crate::wire::{Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
 pub(super) struct Session {
     pub(super) dialect: Dialect,
     pub(super) rights: Rights,
+    /// Cancelled when its PostgreSQL no longer gets the writes.
+    pub(super) replaced: CancellationToken,
     /// The number of denied writes that are not audited yet.
     denials: usize,
     pub(super) statements: Statements,
@@ -106,6 +109,7 @@ impl Session {
         Self {
             dialect,
             rights: Rights::ReadWrite,
+            replaced: CancellationToken::new(),
             denials: 0,
             statements: Statements::new(dialect),
             settings: Settings::default(),

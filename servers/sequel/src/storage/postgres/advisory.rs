@@ -5,9 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::address::Address;
 use super::pipeline::Link;
-use super::session::open;
+use super::postmaster::Postmaster;
 use crate::core::locks::Lock;
 use crate::storage::DatabaseError;
 
@@ -45,15 +44,15 @@ struct Connection {
 
 impl LockMonitor {
     /// Creates a handle, and the task that serves it. The task connects when it is first needed.
-    pub(crate) fn new(address: Address) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(postmaster: Postmaster) -> (Self, impl Future<Output = ()>) {
         let (sender, mut commands) = mpsc::channel::<Command>(COMMANDS);
         let task = async move {
             let mut connection = None;
             while let Some(command) = commands.recv().await {
-                let mut result = execute(&address, &mut connection, &command).await;
+                let mut result = execute(&postmaster, &mut connection, &command).await;
                 if result.is_err() {
                     // The connection may predate a restart of the database.
-                    result = execute(&address, &mut connection, &command).await;
+                    result = execute(&postmaster, &mut connection, &command).await;
                 }
                 // The session may have ended.
                 let _ = command.reply.send(result);
@@ -111,13 +110,13 @@ impl LockMonitor {
 }
 
 async fn execute(
-    address: &Address,
+    postmaster: &Postmaster,
     kept: &mut Option<Connection>,
     command: &Command,
 ) -> Result<Vec<String>, DatabaseError> {
     let mut connection = match kept.take() {
         Some(connection) => connection,
-        None => Connection { link: open(address, "sequeld locks").await?, signals: HashMap::new() },
+        None => Connection { link: postmaster.open("sequeld locks").await?, signals: HashMap::new() },
     };
     let last = connection.signals.remove(&command.process);
     connection.signals.extend(command.signal.clone().map(|keys| (command.process, keys)));

@@ -12,9 +12,10 @@ use super::connect::cancel;
 use super::history::History;
 use super::lock;
 use super::pipeline::{Answers, Capture, Link, Pipeline, PipelineError};
+use super::postmaster::Postmaster;
 use super::prepared::Prepared;
 use super::schema::{EDITION, SCHEMA, edition, functions};
-use super::session::{open, prepare_own};
+use super::session::prepare_own;
 use super::values::{explain, hex};
 use crate::core::{DEDUPLICATION_WINDOW, Failure, Named, Outcome, Progress, Reply, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Instance, Interrupter, remember};
@@ -35,6 +36,7 @@ pub struct Applier {
     cancel: watch::Sender<Bytes>,
     history: History,
     redefinitions: Redefinitions,
+    postmaster: Postmaster,
     /// Whether the database has sequeld's schema.
     has_schema: bool,
     prepared: Prepared,
@@ -59,6 +61,7 @@ impl Applier {
     #[must_use]
     pub fn new(address: Address, name: String) -> Self {
         Self {
+            postmaster: Postmaster::new(address.clone()),
             address,
             name,
             link: None,
@@ -84,6 +87,12 @@ impl Applier {
         Self { redefinitions, ..self }
     }
 
+    /// A handle to the postmaster of this applier's session.
+    #[must_use]
+    pub fn postmaster(&self) -> Postmaster {
+        self.postmaster.clone()
+    }
+
     /// Executes internal statements, and returns the first column of each one's rows.
     async fn query_values(&mut self, statements: &[&str]) -> Result<Vec<Vec<Option<String>>>, DatabaseError> {
         Ok(self.link()?.query_values(statements).await?)
@@ -97,7 +106,7 @@ impl Applier {
     /// `max_connections`, the current one is kept, so that clients are served during the first retries.
     async fn renew(&mut self) -> Result<(), Failure> {
         let new = async {
-            let mut new = open(&self.address, &self.name).await?;
+            let mut new = self.postmaster.open(&self.name).await?;
             prepare_own(&mut new).await.map(|()| new)
         };
         let new = new.await.map_err(|error| Failure::Error {
@@ -125,13 +134,13 @@ impl Applier {
         if old.query("ROLLBACK").await.is_some() {
             return None;
         }
-        let mut new = open(&self.address, &self.name).await.ok()?;
+        let mut new = self.postmaster.open(&self.name).await.ok()?;
         lock::transfer(&mut old, &mut new).await.ok().map(|()| new)
     }
 
     /// Opens a session, and waits for the lock.
     async fn acquire_lock(&mut self) -> Result<Link, DatabaseError> {
-        let mut link = open(&self.address, &self.name).await.map_err(|error| match error {
+        let mut link = self.postmaster.open(&self.name).await.map_err(|error| match error {
             // A write may have altered the role on all servers. An operator can revert that.
             DatabaseError::Refused(reason) if self.has_logged_in => DatabaseError::Unavailable(reason),
             error => error,
@@ -222,6 +231,7 @@ impl Database for Applier {
             Some(link) => link,
             None => self.acquire_lock().await?,
         };
+        self.postmaster.set_applier(link.start_time);
         self.begin_session(link);
         let asked = [
             "SELECT to_regclass('sequel.applied') IS NOT NULL",

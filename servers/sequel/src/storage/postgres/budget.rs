@@ -3,9 +3,8 @@
 
 use tokio::sync::Mutex;
 
-use super::address::Address;
 use super::pipeline::{Capture, Link, Pipeline, PipelineError, Source};
-use super::session::open;
+use super::postmaster::Postmaster;
 use super::values::first_value;
 use crate::core::request::{Request, Work};
 use crate::sql::{Statement, begins_with};
@@ -14,7 +13,7 @@ use crate::wire::Message;
 /// The cost limit of a statement, and a connection for estimates.
 #[derive(Debug)]
 pub struct Budget {
-    address: Address,
+    postmaster: Postmaster,
     limit: u64,
     link: Mutex<Option<Link>>,
 }
@@ -22,8 +21,8 @@ pub struct Budget {
 impl Budget {
     /// `limit` is in the units of `EXPLAIN`. This does not connect.
     #[must_use]
-    pub fn new(address: Address, limit: u64) -> Self {
-        Self { address, limit, link: Mutex::default() }
+    pub fn new(postmaster: Postmaster, limit: u64) -> Self {
+        Self { postmaster, limit, link: Mutex::default() }
     }
 
     /// Estimates each statement. One without a plan passes, such as DDL, or an insert into a table that its
@@ -70,7 +69,7 @@ impl Budget {
         let mut capture = self.link.lock().await;
         let mut link = match capture.take() {
             Some(link) => link,
-            None => open(&self.address, "sequeld estimates").await.map_err(|error| error.to_string())?,
+            None => self.postmaster.open("sequeld estimates").await.map_err(|error| error.to_string())?,
         };
         let answers = link.exchange(pipeline).await;
         if let Some(PipelineError::Lost(reason)) = answers.failure {

@@ -8,9 +8,8 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::address::Address;
 use super::pipeline::Link;
-use super::session::open;
+use super::postmaster::Postmaster;
 use crate::sql::Catalog;
 use crate::storage::DatabaseError;
 
@@ -33,7 +32,7 @@ pub struct Redefinitions(Arc<AtomicU64>);
 /// The newest catalog of a database, and a connection that reads it.
 #[derive(Debug)]
 pub struct CatalogCache {
-    address: Address,
+    postmaster: Postmaster,
     redefinitions: Redefinitions,
     known: RwLock<Known>,
     link: Mutex<Option<Link>>,
@@ -62,10 +61,10 @@ impl Redefinitions {
 impl CatalogCache {
     /// Creates an empty cache, without connecting.
     #[must_use]
-    pub fn new(address: Address, redefinitions: Redefinitions) -> Self {
+    pub fn new(postmaster: Postmaster, redefinitions: Redefinitions) -> Self {
         let known =
             Known { catalog: Arc::default(), is_read: false, redefinitions: 0, expires: Instant::now() };
-        Self { address, redefinitions, known: RwLock::new(known), link: Mutex::default() }
+        Self { postmaster, redefinitions, known: RwLock::new(known), link: Mutex::default() }
     }
 
     /// The current catalog. If it cannot be read, writes continue with the last one.
@@ -130,7 +129,7 @@ impl CatalogCache {
         }
         let mut link = match old {
             Some(link) => link,
-            None => open(&self.address, "sequeld definitions").await?,
+            None => self.postmaster.open("sequeld definitions").await?,
         };
         // The text of a default needs a lock on its table, and all writes of this server wait meanwhile.
         link.query_values(&["SET lock_timeout = '500ms'"]).await?;

@@ -3,8 +3,10 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use tokio_util::sync::CancellationToken;
 
 use super::connect::Connected;
+use super::postmaster::{REPLACED, StartTime};
 use super::session::own_text;
 use super::values::{explain, first_column};
 use crate::sql::Statement;
@@ -169,12 +171,22 @@ pub(super) struct Link {
     buffer: BytesMut,
     /// The message that cancels what this session does.
     pub(super) cancel: Bytes,
+    /// Its postmaster, if that was asked.
+    pub(super) start_time: StartTime,
+    /// Breaks the connection: a host that is gone would leave it open for minutes.
+    pub(super) replaced: CancellationToken,
 }
 
 impl Link {
     pub(super) fn new(Connected { stream, greeting }: Connected) -> Self {
         let key = greeting.iter().find(|frame| frame.tag() == b'K').map_or(&[][..], Frame::body);
-        Self { stream, buffer: BytesMut::with_capacity(64 * 1024), cancel: [CANCEL, key].concat().into() }
+        Self {
+            stream,
+            buffer: BytesMut::with_capacity(64 * 1024),
+            cancel: [CANCEL, key].concat().into(),
+            start_time: StartTime::default(),
+            replaced: CancellationToken::new(),
+        }
     }
 
     /// The process id of the session.
@@ -219,7 +231,12 @@ impl Link {
     /// Returns when the connection breaks. Messages that arrive meanwhile are kept.
     pub(super) async fn broken(&mut self) -> String {
         loop {
-            match self.stream.read.receive(&mut self.buffer).await {
+            let read = tokio::select! {
+                biased;
+                () = self.replaced.cancelled() => return REPLACED.to_owned(),
+                read = self.stream.read.receive(&mut self.buffer) => read,
+            };
+            match read {
                 Ok(0) => return "PostgreSQL has closed the connection".to_owned(),
                 Ok(_) => {}
                 Err(error) => return format!("the connection to PostgreSQL broke: {error}"),
@@ -254,11 +271,13 @@ impl Link {
             }
             // PostgreSQL may have to send responses before it can read more.
             let step = tokio::select! {
+                biased;
+                () = self.replaced.cancelled() => return reading.lost(REPLACED.to_owned()),
+                sent = self.stream.write.send(&mut out), if self.stream.write.has_pending(&out) => sent,
                 read = self.stream.read.receive(&mut self.buffer) => match read {
                     Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
                     other => other.map(|_| ()),
                 },
-                sent = self.stream.write.send(&mut out), if self.stream.write.has_pending(&out) => sent,
             };
             if let Err(error) = step {
                 return reading.lost(format!("the connection to PostgreSQL broke: {error}"));

@@ -3,6 +3,7 @@
 use super::address::Address;
 use super::connect::{ConnectError, Connected, connect};
 use super::pipeline::{Link, Pipeline};
+use super::postmaster::StartTime;
 use crate::sql::DEFAULT_SETTINGS;
 use crate::storage::DatabaseError;
 
@@ -114,7 +115,7 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
         drop(connected);
         connected = connect(address, &settings).await;
     }
-    let connected = connected.map_err(|error| match error {
+    let mut connected = connected.map_err(|error| match error {
         ConnectError::Io { .. } | ConnectError::Late(_) => DatabaseError::Unavailable(error.to_string()),
         // The server is starting, stopping, or has too many clients.
         ConnectError::Refused { ref code, .. } if code.starts_with("57") || code.starts_with("53") => {
@@ -122,7 +123,12 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
         }
         _ => DatabaseError::Refused(error.to_string()),
     })?;
-    Ok(Link::new(connected))
+    let start_time = StartTime::of(&mut connected).await.map_err(|error| {
+        DatabaseError::Unavailable(format!("the connection to PostgreSQL broke: {error}"))
+    })?;
+    let mut link = Link::new(connected);
+    link.start_time = start_time;
+    Ok(link)
 }
 
 /// The text of an internal statement.

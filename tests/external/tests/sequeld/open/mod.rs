@@ -5,6 +5,7 @@ mod drivers;
 mod faults;
 mod hangs;
 mod migrations;
+mod replaced;
 mod rules;
 
 use anyhow::{Result, ensure};
