@@ -129,6 +129,14 @@ impl Cluster {
         broker.process.spawn(command.arg("--data-dir").arg(data))
     }
 
+    /// Waits for a broker that is expected to exit with a failure.
+    pub fn wait_failed(&self, at: usize) -> Result<()> {
+        let process = &self.brokers[at].process;
+        self.wait_until("the broker exits", |_| Ok(!process.is_running()))?;
+        ensure!(!process.take_exit_status()?.success(), "it has exited with status 0: {}", self.log(at));
+        Ok(())
+    }
+
     /// Kills a broker.
     pub fn kill(&mut self, at: usize) -> Result<()> {
         self.brokers[at].process.kill()

@@ -131,7 +131,7 @@ impl Process {
         Ok(wait_until(WAIT_TIMEOUT, &format!("{} has exited", self.name), exited).await?)
     }
 
-    fn take_exit_status(&self) -> Result<ExitStatus> {
+    pub(crate) fn take_exit_status(&self) -> Result<ExitStatus> {
         let mut child = self.child.lock();
         let status = child.as_mut().ok_or_else(|| self.not_running())?.try_wait()?;
         let status = status.ok_or_else(|| self.still_running())?;

@@ -110,7 +110,7 @@ pub enum StartError {
     #[error(transparent)]
     DataDir(#[from] OpenError),
     /// The log cannot be used.
-    #[error("the log cannot be used: {0}")]
+    #[error("{}", explain(.0))]
     Log(#[from] OpenLogError),
     /// The records or the checkpoint cannot be used.
     #[error("the records cannot be used: {0}")]
@@ -121,6 +121,20 @@ pub enum StartError {
     /// Startup was aborted.
     #[error("{0}")]
     Aborted(String),
+}
+
+/// Describes a log that cannot be used, and what to do if data is lost.
+fn explain(error: &OpenLogError) -> String {
+    const ADVICE: &str = "; no record was deleted. While a majority of the other brokers runs, start this one with an \
+        empty directory. Otherwise restore a backup of all brokers (docs/brokerd/recovery.md#lost-files)";
+    match error {
+        OpenLogError::Gap { base, .. } => {
+            format!(
+                "the file `checkpoint` is missing or too old for the log, which begins after entry {base}{ADVICE}"
+            )
+        }
+        error => format!("the log cannot be used: {error}{}", if error.is_loss() { ADVICE } else { "" }),
+    }
 }
 
 /// A running server.

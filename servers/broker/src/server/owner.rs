@@ -126,14 +126,8 @@ impl Owner {
             data_dir.identity.first.as_ref().map_or(Configuration::UNKNOWN, InitialMembers::configuration);
         let Checkpoint { state, files } =
             found.unwrap_or_else(|| Checkpoint { state: State::new(first), files: Vec::new() });
-        let store = Arc::new(Store::open(&data_dir.records(), &state, files).map_err(failed)?);
-        if let Some(suspect) = discovery.is_none().then(|| store.take_suspects().pop()).flatten() {
-            let problem = format!(
-                "{} is missing or too short, and no other broker has a copy",
-                suspect.path().display()
-            );
-            return Err(failed(io::Error::new(io::ErrorKind::InvalidData, problem)));
-        }
+        // In a cluster, the state may be ahead of this broker's log. A sole voter applies only what is durable.
+        let is_sole_voter = state.members.is_quorum(|voter| voter == data_dir.node());
         let failure = Arc::new(failure);
         let (to_durable, durable) = watch::channel(PersistId::default());
         let (on_failure, routes) = (Arc::clone(&failure), Arc::new(Routes::default()));
@@ -141,7 +135,7 @@ impl Owner {
             must_exist: data_dir.has_log(),
             files: wal::Options { wait_for_space: true, ..wal::Options::default() },
             retain_bytes: if discovery.is_some() { RETAINED_LOG_BYTES } else { 0 },
-            known_durable: 0,
+            known_durable: if is_sole_voter { state.applied.version.get() } else { 0 },
         };
         let (log, recovered) = LogWriter::open(
             &data_dir.log(),
@@ -156,6 +150,15 @@ impl Owner {
             Arc::new(move |reason: &str| drop(on_failure.send_replace(Some(reason.to_owned())))),
         )?;
         data_dir.mark_log_created().map_err(StartError::DataDir)?;
+        // This deletes all records after the checkpoint, so the log must first prove that it can replay them.
+        let store = Arc::new(Store::open(&data_dir.records(), &state, files).map_err(failed)?);
+        if let Some(suspect) = discovery.is_none().then(|| store.take_suspects().pop()).flatten() {
+            let problem = format!(
+                "{} is missing or too short, and no other broker has a copy",
+                suspect.path().display()
+            );
+            return Err(failed(io::Error::new(io::ErrorKind::InvalidData, problem)));
+        }
         tracing::info!(topics = state.topics.len(), after = recovered.unapplied.len(), "opened the store");
         let (to_owner, peers) = mpsc::channel(QUEUED_MESSAGES);
         let links = Peers {

@@ -8,6 +8,7 @@
 //! | `log/` | the log of the replica |
 //! | `checkpoint` | the state after one entry of the log, and the sizes of the files of records |
 //! | `records/` | a directory for each partition |
+//! | `incoming/`, `complete/` | a peer's checkpoint and records, during and after their transfer |
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,11 @@ use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-const LAYOUT: Layout = Layout { identity: "broker.json", data: &[], is_own: |_| false };
+const LAYOUT: Layout = Layout {
+    identity: "broker.json",
+    data: &["addresses", "log", "checkpoint", "checkpoint.new", "records", "incoming", "complete"],
+    is_own: |_| false,
+};
 
 /// The version of the layout.
 const VERSION: u32 = 1;

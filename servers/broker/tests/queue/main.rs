@@ -4,5 +4,6 @@
 mod forwarding;
 mod goals;
 mod limits;
+mod lost_files;
 mod operations;
 mod secure;
