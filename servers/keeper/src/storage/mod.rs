@@ -7,6 +7,7 @@
 //! | `node.json` | the identity of this server and of its ensemble |
 //! | `provenance.json` | where the data comes from, and whether it is still current; optional |
 //! | `rescued` | the mark of a directory that `--rescue` has copied |
+//! | `incomplete` | created by an operator: `--rescue` may use this directory without its log |
 //! | `.superseded/N/` | earlier content of the directory |
 //! | `log/` | the log of the replica |
 //! | `snapshots/snapshot.<version>` | the state right after that entry |
@@ -150,8 +151,10 @@ pub enum OpenError {
     Thread(#[from] std::io::Error),
 }
 
-/// The advice if a part of the log is lost.
-const RESTORE: &str = "; nothing was changed: restore the data directory from a complete copy (docs/keeperd/recovery.md#damage)";
+/// The advice if a part of the log is lost. A member that starts from a copy would forget its votes.
+const RESTORE: &str = "; nothing was changed. Start a member of an ensemble with an empty directory, while a quorum of \
+    the others runs. Only for a standalone server, restore the data directory from a complete copy \
+    (docs/keeperd/recovery.md#damage)";
 
 /// An error with its sources in one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {

@@ -189,6 +189,7 @@ fn a_log_that_is_lost_before_the_first_snapshot_is_reported() {
     fs::remove_dir_all(dir.path().join("log")).expect("removed");
     let error = refused(dir.path()).to_string();
     assert!(error.contains("the log is missing") && error.contains("restore the data directory"), "{error}");
+    assert!(error.contains("a member of an ensemble with an empty directory"), "{error}");
 }
 
 #[test]
