@@ -117,6 +117,9 @@ impl Survivor {
             let base = entry_id(found.base);
             if base.version > self.applied.version {
                 self.log_lost = Some(format!("it begins after entry {base}, and the state ends before"));
+            } else if self.state.configuration().is_quorum(|voter| voter == self.node) {
+                // A sole voter applies only what is durable in its own log.
+                self.log_lost = Some(format!("it lacks entry {}, which the state has", self.applied));
             }
             return Ok(());
         }

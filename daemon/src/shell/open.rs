@@ -54,6 +54,8 @@ pub(super) fn open(
         if !state.configuration().voters.is_empty() {
             voters.set(Some(state.configuration().voters.len()));
         }
+        // A sole voter applies only what is durable in its own log, so its state proves how long that must be.
+        let is_sole_voter = state.configuration().is_quorum(|voter| voter == data_dir.identity().node);
         let options = LogOptions {
             must_exist: data_dir.identity().membership.is_some(),
             files: wal::Options {
@@ -62,7 +64,7 @@ pub(super) fn open(
                 ..wal::Options::default()
             },
             retain_bytes: config.log_retain_bytes,
-            known_durable: 0,
+            known_durable: if is_sole_voter { state.applied().version.get() } else { 0 },
         };
         let (routes, metrics, done) = (Arc::clone(routes), Arc::clone(metrics), done.clone());
         let on_durable = move |last: Option<PersistId>, Synced { records, bytes, took }| {

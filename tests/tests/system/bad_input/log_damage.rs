@@ -94,6 +94,33 @@ async fn a_log_corrupted_in_the_middle_is_refused_and_preserved() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_refuses_a_log_that_ends_before_its_state() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let (cluster, shorter) = killed(&zookeeper).await?;
+    cluster.start_node(0)?;
+    cluster.wait_ready().await?;
+    cluster.client().put("later", "value").await?;
+    cluster.stop(&[0]).await?;
+    let whole = LogFile::of(&cluster)?;
+    shorter.write(&shorter.bytes)?;
+    cluster.start_node(0)?;
+    ensure!(cluster.wait_ended(0).await?.code() == Some(1));
+    ensure!(cluster.log(0)?.contains("the log cannot be opened"), "{}", cluster.log(0)?);
+    let (from, to) = (cluster.data_dir(0), cluster.data_dir(0).with_extension("new"));
+    let (from, to) = (from.display().to_string(), to.display().to_string());
+    let recover =
+        ["recover", "-o", "json", "--dry-run", &from, "--to", &to, "--address", cluster.endpoint(0)];
+    let output = cluster.kvctl(&recover).await?;
+    ensure!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    ensure!(!report["may_be_lost_after"].is_null(), "{report}");
+    whole.write(&whole.bytes)?;
+    cluster.start_node(0)?;
+    holds_everything(&cluster).await?;
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_torn_tail_loses_no_acknowledged_write() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let (cluster, log) = killed(&zookeeper).await?;
