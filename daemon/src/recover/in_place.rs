@@ -33,6 +33,14 @@ pub fn in_place(kvd_dir: &Path, address: &str) -> Result<(), RecoverError> {
     if voters.iter().chain(&learners).all(|member| member.node == survivor.node) {
         return Ok(());
     }
+    // The replacement deletes the log, and with it the writes that could still be salvaged from it.
+    if let Some(why) = &survivor.log_lost {
+        let reason = format!(
+            "{why}. Use --force-new-cluster on another member. To give up the writes after the state's last entry, \
+             run `kvd recover`, which leaves this directory as it is"
+        );
+        return Err(RecoverError::Log { path: kvd_dir.to_owned(), reason });
+    }
     let last = survivor.last.version;
     tracing::warn!(%last, "making a new cluster of this node alone: writes that only other members have are lost");
     let skipped_to = bump::apply(last, bump::default(survivor.written, SystemTime::now()))?;

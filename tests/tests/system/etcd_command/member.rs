@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -56,6 +57,12 @@ impl Member {
         command.current_dir(&self.dir).stderr(File::create(self.dir.path().join("stderr"))?);
         self.process = Some(KillOnDrop(command.spawn()?));
         Ok(())
+    }
+
+    /// Kills it, and returns its working directory.
+    pub(super) fn kill(&mut self) -> PathBuf {
+        self.process = None;
+        self.dir.path().to_owned()
     }
 
     /// Waits for the notification that systemd would get.

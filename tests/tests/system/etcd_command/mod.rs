@@ -2,6 +2,7 @@
 
 mod member;
 
+use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -61,6 +62,41 @@ async fn probes_answer_before_a_cluster_with_automatic_certificates_forms() -> R
             .await?;
     }
     ensure!(a.http(EXTRA, "POST /v3/kv/range", "")?.contains(" 404 "));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn force_new_cluster_refuses_a_damaged_log_and_keeps_it() -> Result<()> {
+    let (mut a, mut b) = (Member::new()?, Member::new()?);
+    let flags = format!("--initial-cluster=a=http://{},b=http://{}", a.address(PEER), b.address(PEER));
+    a.spawn(["http"; 2], &format!("{flags} --name=a"))?;
+    b.spawn(["http"; 2], &format!("{flags} --name=b"))?;
+    a.ready().await?;
+    a.client(None).await?.call(PutRequest::new("k", "v")).await?;
+    b.kill();
+    let files = fs::read_dir(a.kill().join("a.etcd/member/kvd/log"))?.flatten().map(|file| file.path());
+    let segment =
+        files.filter(|path| path.extension().is_some_and(|it| it == "wal")).min().context("a log")?;
+    let intact = fs::read(&segment)?;
+    let mut damaged = intact.clone();
+    damaged[20] ^= 1;
+    fs::write(&segment, &damaged)?;
+
+    let forced = format!("{flags} --name=a --force-new-cluster");
+    a.spawn(["http"; 2], &forced)?;
+    wait_until(WAIT_TIMEOUT, "it refuses", async || {
+        let log = a.file("stderr");
+        ensure!(log.contains("--force-new-cluster on another member"), "{log}");
+        Ok(())
+    })
+    .await?;
+    a.kill();
+    ensure!(fs::read(&segment)? == damaged, "the log was replaced");
+
+    fs::write(&segment, intact)?;
+    a.spawn(["http"; 2], &forced)?;
+    a.ready().await?;
+    assert_eq!(a.client(None).await?.call(RangeRequest::key("k")).await?.kvs[0].value, "v");
     Ok(())
 }
 
