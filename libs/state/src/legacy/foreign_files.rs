@@ -73,7 +73,7 @@ fn listed_directories(database: &Path) -> Vec<Listed> {
     listed
 }
 
-fn is_number(name: &str) -> bool {
+pub(super) fn is_number(name: &str) -> bool {
     name.parse::<u64>().is_ok_and(|number| number.to_string() == name)
 }
 

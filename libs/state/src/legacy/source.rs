@@ -6,6 +6,7 @@
 //! - A record may have a [pointer](super::value_files) in place of its value.
 //! - The formats 2 and 3 have neither `past` nor `changes`.
 
+use std::fs;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +17,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_server::open_files::file_limit;
 use quorumkv_tables::Keyspace;
 
-use super::foreign_files::HiddenFiles;
+use super::foreign_files::{HiddenFiles, is_number};
 use super::{journal, value_files};
 use crate::error::OpenStateError;
 use crate::format::{self, CHANGES, ChangeId, DATA, META, Malformed, PAST};
@@ -41,6 +42,7 @@ impl Source {
     /// Opens a database as the earlier release would, but without the worker that writes tables.
     pub(super) fn open(path: &Path) -> Result<Self, OpenStateError> {
         let failed = |source| OpenStateError::io(path, source);
+        check_markers(path)?;
         let last_complete = journal::repair(path).map_err(failed)?;
         let _strays = HiddenFiles::hide(path)?;
         let database = Database::builder(path)
@@ -50,6 +52,9 @@ impl Source {
             .max_cached_files(Some(max_open_tables(file_limit())))
             .open()?;
         let source = Self { database, path: path.to_owned(), applied: EntryId::ZERO };
+        if !source.database.keyspace_exists(NAMES[DATA.0]) {
+            return Err(Malformed("a database without its keyspace of keys").into());
+        }
         if last_complete.is_some() {
             // fjall syncs the journal before it flushes a memtable, so no crash leaves tables ahead of the journal.
             for name in NAMES {
@@ -108,4 +113,21 @@ impl Source {
         let exists = self.database.keyspace_exists(name);
         exists.then(|| self.database.keyspace(name, KeyspaceCreateOptions::default)).transpose()
     }
+}
+
+/// fjall takes a keyspace without its file `current` for one that was never completed, and deletes it with its tables.
+fn check_markers(database: &Path) -> Result<(), OpenStateError> {
+    // A directory that is missing or unreadable is for fjall to report.
+    let numbered = |directory: PathBuf| {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.filter(|entry| entry.file_name().to_str().is_some_and(is_number)).map(|entry| entry.path())
+    };
+    for keyspace in numbered(database.join("keyspaces")) {
+        let is_marked =
+            keyspace.join("current").try_exists().map_err(|source| OpenStateError::io(&keyspace, source))?;
+        if !is_marked && numbered(keyspace.join("tables")).next().is_some() {
+            return Err(Malformed("a keyspace without its file `current`").into());
+        }
+    }
+    Ok(())
 }

@@ -127,6 +127,26 @@ fn a_missing_truncated_or_changed_value_file_is_damage() {
 }
 
 #[test]
+fn a_keyspace_that_has_lost_its_marker_is_damage_and_keeps_its_tables() {
+    let release = Release::new(5);
+    for keyspace in fs::read_dir(release.path.join("state-1/keyspaces")).expect("list") {
+        let marker = keyspace.expect("an entry").path().join("current");
+        let good = fs::read(&marker).expect("read");
+        fs::remove_file(&marker).expect("remove");
+        assert_damaged(&release.path);
+        fs::write(marker, good).expect("write");
+    }
+    release.check(&convert(&release.path));
+}
+
+#[test]
+fn a_database_that_has_lost_the_folder_of_its_keys_is_damage() {
+    let release = Release::new(5);
+    fs::remove_dir_all(release.path.join("state-1/keyspaces/1")).expect("remove");
+    assert_damaged(&release.path);
+}
+
+#[test]
 fn only_the_damage_mark_of_the_state_is_carried_over() {
     let release = Release::new(5);
     for (mark, is_marked) in [("state-1.damaged", true), ("state-2.damaged", false)] {
