@@ -84,8 +84,15 @@ impl Front {
     }
 }
 
+/// Begins a wait. A database that was replaced counts as closed, since it may never respond.
+async fn begin_wait(session: &mut Session, database: Database<'_>) -> io::Result<Result<Wait, Answer>> {
+    let replaced = session.replaced.clone();
+    let asked = replaced.run_until_cancelled(ask_timeouts(session, database)).await;
+    asked.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()))
+}
+
 /// Asks the idle database for the session's timeouts, which a role or a function may have set too.
-async fn begin_wait(
+async fn ask_timeouts(
     session: &mut Session,
     (stream, answers): Database<'_>,
 ) -> io::Result<Result<Wait, Answer>> {
