@@ -346,7 +346,7 @@ impl Session {
         if std::mem::take(&mut self.has_drawn) {
             group.after.extend(self.statements.simple("DISCARD SEQUENCES"));
         }
-        self.has_flushed_write = true;
+        (self.has_flushed_write, self.has_committed) = (true, true);
         group.after.iter().for_each(|bound| self.changes(bound));
         if group.after.is_empty() {
             self.finish(group.end);

@@ -131,7 +131,8 @@ impl Session {
         if self.on_lock_message(message) {
             return;
         }
-        if self.is_repeating() && is_fatal(message) {
+        let invites_retry = || error_field(message.body(), b'C') == Some("57P01");
+        if is_fatal(message) && (self.is_repeating() || self.has_committed && invites_retry()) {
             Message { severity: "FATAL", ..self.closed_by_database() }.put(&mut self.to_client);
             return self.end();
         }
@@ -173,9 +174,13 @@ impl Session {
 
     /// The error for a client whose database has closed the connection.
     pub(super) fn closed_by_database(&self) -> Message {
+        // A client would retry after 57P01.
         if self.is_repeating() {
-            // A client would retry after 57P01.
             Message::error("08006", "the write is committed, but the database has closed the connection")
+        } else if self.has_committed {
+            let reason =
+                "the database has closed the connection; the transactions that have ended stay committed";
+            Message::error("08006", reason)
         } else {
             Message::error("57P01", "the database has closed the connection")
         }

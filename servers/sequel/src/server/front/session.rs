@@ -61,6 +61,8 @@ pub(super) struct Session {
     /// Whether a write was committed at a `Flush`, and its client may believe that it waits for the next
     /// `Sync`.
     pub(super) has_flushed_write: bool,
+    /// Whether a write may have been committed since the last `ReadyForQuery`.
+    pub(super) has_committed: bool,
     pub(super) order: Option<Request>,
     /// Whether the request in the log has a name and a login.
     pub(super) is_named: bool,
@@ -126,6 +128,7 @@ impl Session {
             skipping: false,
             discarding: false,
             has_flushed_write: false,
+            has_committed: false,
             order: None,
             is_named: false,
             open: Open::default(),
@@ -418,6 +421,7 @@ impl Session {
     pub(super) fn put_ready(&mut self) {
         self.has_flushed_write = false;
         if self.later_transactions.is_empty() {
+            self.has_committed = false;
             ready(&mut self.to_client, self.transaction);
         }
     }

@@ -343,3 +343,19 @@ fn a_login_does_not_get_the_remembered_result_of_another() {
         assert_eq!(conversation.client_got(), expected);
     }
 }
+
+#[test]
+fn a_database_that_stops_between_the_transactions_of_a_message_does_not_invite_a_retry() {
+    let mut conversation = Conversation::new();
+    conversation.query("BEGIN; INSERT INTO t VALUES (1); COMMIT; BEGIN; INSERT INTO t VALUES (2); COMMIT");
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    assert_eq!(conversation.0.closed_by_database().code, "08006");
+
+    let second = conversation.0.take_held().expect("the second transaction");
+    conversation.0.on_client(second);
+    assert_eq!(conversation.ordered().len(), 1);
+    conversation.answer(false, &["C"]);
+    assert_eq!(conversation.client_got(), "CCCCCCZ");
+    assert_eq!(conversation.0.closed_by_database().code, "57P01");
+}

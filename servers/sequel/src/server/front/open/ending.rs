@@ -115,6 +115,7 @@ impl Session {
                 return session.complete_block(steps, false);
             }
             session.locks.last_write = WriteOutcome::of(&answer);
+            session.has_committed |= session.locks.last_write.is_some();
             match answer {
                 Answer::Reply(reply) if reply.failed => {
                     session.fail_commit(steps, reply.frames.concat().into());
