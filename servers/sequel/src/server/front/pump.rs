@@ -101,7 +101,9 @@ impl Front {
         match end {
             Stop::Closed => Ok(()),
             Stop::Broken(error) => Err(error),
-            Stop::Fatal(error) => timeout(CLOSE_TIMEOUT, startup::refuse(client, &error)).await?,
+            Stop::Fatal(error) => {
+                timeout(CLOSE_TIMEOUT, startup::refuse(client, &session.last_error(*error))).await?
+            }
         }
     }
 }

@@ -131,8 +131,9 @@ impl Session {
         if self.on_lock_message(message) {
             return;
         }
-        let invites_retry = || error_field(message.body(), b'C') == Some("57P01");
-        if is_fatal(message) && (self.is_repeating() || self.has_committed && invites_retry()) {
+        let invites_retry =
+            || error_field(message.body(), b'C').is_some_and(|code| self.invites_repetition(code));
+        if is_fatal(message) && (self.is_repeating() || invites_retry()) {
             Message { severity: "FATAL", ..self.closed_by_database() }.put(&mut self.to_client);
             return self.end();
         }
@@ -174,16 +175,24 @@ impl Session {
 
     /// The error for a client whose database has closed the connection.
     pub(super) fn closed_by_database(&self) -> Message {
-        // A client would retry after 57P01.
         if self.is_repeating() {
             Message::error("08006", "the write is committed, but the database has closed the connection")
-        } else if self.has_committed {
-            let reason =
-                "the database has closed the connection; the transactions that have ended stay committed";
-            Message::error("08006", reason)
         } else {
-            Message::error("57P01", "the database has closed the connection")
+            self.last_error(Message::error("57P01", "the database has closed the connection"))
         }
+    }
+
+    /// The form in which an error ends this session.
+    pub(super) fn last_error(&self, error: Message) -> Message {
+        if !self.invites_repetition(&error.code) {
+            return error;
+        }
+        Message::error("08006", error.message + "; the transactions that have ended stay committed")
+    }
+
+    /// Whether a client would retry after this SQLSTATE, and so repeat a committed write.
+    fn invites_repetition(&self, code: &str) -> bool {
+        self.has_committed && matches!(code, "57P01" | "57P03")
     }
 
     /// Whether the database runs the session-level statements of a write that is committed.

@@ -351,6 +351,7 @@ fn a_database_that_stops_between_the_transactions_of_a_message_does_not_invite_a
     assert_eq!(conversation.ordered().len(), 1);
     conversation.answer(false, &["C"]);
     assert_eq!(conversation.0.closed_by_database().code, "08006");
+    assert_eq!(conversation.0.last_error(Message::error("57P03", "catching up")).code, "08006");
 
     let second = conversation.0.take_held().expect("the second transaction");
     conversation.0.on_client(second);

@@ -151,7 +151,7 @@ impl Client {
     }
 
     /// Sends messages, and reads up to a response of one of these types.
-    fn exchange_until(&mut self, messages: &[u8], ends: &[u8]) -> Result<Outcome> {
+    pub(super) fn exchange_until(&mut self, messages: &[u8], ends: &[u8]) -> Result<Outcome> {
         self.stream.write_all(messages)?;
         let (mut outcome, mut rows) = (Outcome::default(), Vec::new());
         loop {
@@ -194,7 +194,7 @@ impl Client {
         }
     }
 
-    fn receive(&mut self) -> Result<Frame> {
+    pub(super) fn receive(&mut self) -> Result<Frame> {
         loop {
             if let Some(message) = Frame::take(&mut self.buffer)? {
                 return Ok(message);

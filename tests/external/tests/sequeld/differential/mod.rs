@@ -10,6 +10,7 @@ mod generator;
 mod locks;
 mod prepared;
 mod sessions;
+mod shutdown;
 
 use std::collections::BTreeMap;
 use std::env;
