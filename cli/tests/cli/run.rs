@@ -65,8 +65,9 @@ pub(crate) fn kvctl_with(node: &FakeNode, arguments: &[&str], stdin: &[u8]) -> R
     child.wait_with_output().expect("kvctl ends").into()
 }
 
-/// An address without a listener.
+/// An address without a listener. It stays bound, or a fake node of any test could get it.
 pub(crate) fn unused_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    listener.local_addr().expect("it is bound").to_string()
+    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port is free");
+    socket.local_addr().expect("it is bound").to_string()
 }

@@ -224,14 +224,14 @@ async fn status_and_stop_address_one_node() {
     let error = client.stop(&refusing.address).await.unwrap_err();
     assert!(matches!(&error, NodeError::Refused(refusal) if refusal.code == ErrorCode::NotPermitted));
     assert!(matches!(client.status("nowhere").await, Err(NodeError::Endpoint(_))));
-    let error = client.status(&fake::unused_address().await).await.unwrap_err();
+    let error = client.status(&fake::unused_address()).await.unwrap_err();
     assert!(matches!(error, NodeError::Unreachable(_)), "{error:?}");
 }
 
 #[tokio::test]
 async fn readiness_is_the_first_response_of_any_node() {
     let node = FakeNode::start(|request| answer(request, status(9))).await;
-    let client = Client::builder([fake::unused_address().await, node.address.clone()]).connect().unwrap();
+    let client = Client::builder([fake::unused_address(), node.address.clone()]).connect().unwrap();
     client.ready().await.unwrap();
 }
 

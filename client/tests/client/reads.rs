@@ -72,7 +72,7 @@ async fn an_unavailable_node_is_avoided_temporarily() {
 #[tokio::test]
 async fn a_node_that_is_down_does_not_stop_reads() {
     let fine = healthy().await;
-    let client = Client::builder([fake::unused_address().await, fine.address.clone()]).connect().unwrap();
+    let client = Client::builder([fake::unused_address(), fine.address.clone()]).connect().unwrap();
     for _ in 0..9 {
         client.get("key").await.unwrap();
     }
@@ -126,7 +126,7 @@ async fn reads_return_the_error_of_the_node() {
 
 #[tokio::test]
 async fn reads_without_a_node_or_a_response_end_at_the_deadline() {
-    let client = Client::builder([fake::unused_address().await]).timeout(SHORT_DEADLINE).connect().unwrap();
+    let client = Client::builder([fake::unused_address()]).timeout(SHORT_DEADLINE).connect().unwrap();
     let error = client.get("key").await.unwrap_err();
     assert!(matches!(error, ReadError::Unreachable(_)), "{error:?}");
 

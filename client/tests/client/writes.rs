@@ -49,7 +49,7 @@ async fn a_write_follows_the_leader_when_it_moves() {
 
 #[tokio::test]
 async fn a_leader_that_cannot_be_reached_is_left_to_the_given_endpoints() {
-    let hidden = fake::unused_address().await;
+    let hidden = fake::unused_address();
     let follower = FakeNode::start(move |request| answer(request, written(1, Some(&hidden)))).await;
     let client = client(&[&follower]);
     for _ in 0..5 {
@@ -138,7 +138,7 @@ async fn an_unknown_outcome_is_retried() {
 
 #[tokio::test]
 async fn without_nodes_a_write_is_unreachable_and_not_applied() {
-    let client = Client::builder([fake::unused_address().await, fake::unused_address().await])
+    let client = Client::builder([fake::unused_address(), fake::unused_address()])
         .timeout(SHORT_DEADLINE)
         .connect()
         .unwrap();

@@ -17,7 +17,7 @@ use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, TRANSACTIONS, Welcome};
 use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -282,10 +282,11 @@ pub(crate) fn client(nodes: &[&FakeNode]) -> Client {
     builder(nodes).connect().unwrap()
 }
 
-/// An address without a listener.
-pub(crate) async fn unused_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
+/// An address without a listener. It stays bound, or a fake node of any test could get it.
+pub(crate) fn unused_address() -> String {
+    let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.local_addr().unwrap().to_string()
 }
 
 /// A status in which only the committed version matters.
