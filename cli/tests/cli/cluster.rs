@@ -248,6 +248,18 @@ fn members_that_are_not_endpoints_are_checked() {
 }
 
 #[test]
+fn a_member_is_reported_if_another_node_has_taken_its_address() {
+    let leader = FakeNode::scripted(1, |request| {
+        matches!(request, Request::Members).then(|| account(&[(1, "here:1"), (2, "here:1")], &[1]))
+    });
+    let members = [1, 2].map(|node| Member { node: NodeId::new(node), address: leader.address.clone() });
+    leader.set_status(|status| status.members = members.into());
+    let ran = kvctl_at(&[&leader], &["status"]);
+    assert_eq!(ran.code, 10, "{}", ran.text());
+    assert!(ran.stderr.contains(&format!("member {} at", NodeId::new(2))), "{}", ran.stderr);
+}
+
+#[test]
 fn a_leader_that_was_replaced_is_not_taken_for_one() {
     let nodes = cluster();
     nodes[1].set_status(|status| {

@@ -55,7 +55,10 @@ pub(super) async fn query_other_members(
 ) -> Vec<UnreachableMember> {
     let is_new = |member: &&Member| {
         let answered = answers(statuses).any(|status| status.node == member.node);
-        !answered && statuses.iter().all(|node| node.endpoint.as_str() != member.address)
+        // An endpoint that answers as another node says nothing about this member.
+        let is_reported =
+            |node: &EndpointStatus| node.answer.is_err() && node.endpoint.as_str() == member.address;
+        !answered && !statuses.iter().any(is_reported)
     };
     let newest = answers(statuses).max_by_key(|status| (status.epoch, status.committed));
     let others: Vec<Member> =
