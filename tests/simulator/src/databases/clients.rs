@@ -126,7 +126,7 @@ impl World {
         };
         let request = match &call.operation {
             Operation::Read => {
-                self.observe(id, 0);
+                self.observe(id, self.servers[id].shown);
                 return self.respond(call, true);
             }
             Operation::ReadLatest(_) => Request::barrier(),
@@ -151,13 +151,15 @@ impl World {
         }
     }
 
-    /// A client reads this server's database.
+    /// A client reads this server's database, which must have reached the expected position.
+    ///
+    /// A read that has waited for its barrier may see less than concurrent reads, if the database has lost
+    /// commits meanwhile. That is linearizable.
     fn observe(&mut self, id: usize, expected: u64) {
         let server = &mut self.servers[id];
         let end = server.database.content.end;
-        assert!(server.shown <= end, "server {id} shows position {end}, and has shown {}", server.shown);
-        assert!(expected <= end, "a read that waits sees position {end}, and others have seen {expected}");
-        server.shown = end;
+        assert!(expected <= end, "server {id} shows position {end}, after a client has seen {expected}");
+        server.shown = server.shown.max(end);
         self.history.seen = self.history.seen.max(end);
         self.summary.reads += 1;
     }
