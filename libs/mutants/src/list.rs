@@ -290,6 +290,8 @@ mutants! {
     SessionServedAnywhere,
     /// Clients are answered although their sessions may have expired.
     SpeaksWithoutLease,
+    /// A standalone server sends events to a client that it no longer hears.
+    StandaloneAlwaysSpeaks,
     /// A `sync` is answered at once.
     SyncAnsweredAtOnce,
     /// A client that moves from another server is served before the move is logged.

@@ -149,6 +149,10 @@ pub(super) struct Connection {
     pub(super) read_only: Option<bool>,
     /// The latest time at which the leader is known to have considered the session alive.
     pub(super) confirmed_ms: u64,
+    /// Whether a reply has become ready since the last flush.
+    pub(super) has_new_reply: bool,
+    /// Whether the client has asked to close its session.
+    pub(super) has_requested_close: bool,
     /// The bytes of the queued requests.
     pub(super) queued_bytes: usize,
     pub(super) out: SendBuffer,
@@ -233,6 +237,8 @@ impl Connection {
             timeout_ms: 0,
             read_only: None,
             confirmed_ms: 0,
+            has_new_reply: false,
+            has_requested_close: false,
             queued_bytes: 0,
             out: SendBuffer::default(),
             is_dirty: false,
@@ -326,7 +332,7 @@ impl Connection {
 
     /// Unlike other errors, a failed login has a body. The Java client reads it before it looks at the error.
     pub(super) fn sasl_reply(&mut self, xid: i32, token: Option<&SaslToken>) {
-        self.statistics.sent += 1;
+        self.count_reply();
         let error = if token.is_some() { 0 } else { ErrorCode::AuthFailed.number() };
         framed(self.out.end(), |encoder| {
             encoder.int(xid).long(0).int(error).buffer(token.map(|token| &token.0[..]));
@@ -334,13 +340,18 @@ impl Connection {
     }
 
     pub(super) fn connect_reply(&mut self, response: &ConnectResponse) {
-        self.statistics.sent += 1;
+        self.count_reply();
         framed(self.out.end(), |encoder| response.encode(encoder));
     }
 
     pub(super) fn reply(&mut self, xid: i32, zxid: i64, result: &Result<Reply, ErrorCode>) {
-        self.statistics.sent += 1;
+        self.count_reply();
         encode_reply(self.out.end(), xid, zxid, result);
+    }
+
+    const fn count_reply(&mut self) {
+        self.statistics.sent += 1;
+        self.has_new_reply = true;
     }
 
     /// Sends an event. Other connections share the packet.

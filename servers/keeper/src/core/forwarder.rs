@@ -344,8 +344,8 @@ impl Keeper {
                 (ticket, leader_context.close_session(session, Some(origin(link, ticket))))
             }
             Forward::Touch { report, sessions } => {
-                let is_elsewhere = |session: &i64| !leader_context.leader.touch(server, *session, now);
-                let moved = sessions.into_iter().filter(is_elsewhere).collect();
+                let is_gone = |session: &i64| !leader_context.leader.touch(server, *session, now);
+                let moved = sessions.into_iter().filter(is_gone).collect();
                 return self.leader_replies.push((link, LeaderReply::Touched { report, moved, age_ms }));
             }
         };

@@ -84,7 +84,7 @@ pub enum LeaderReply {
     Touched {
         /// The report.
         report: u64,
-        /// Those of its sessions that have moved to other servers.
+        /// Those of its sessions that have moved to other servers, or have ended.
         moved: Vec<i64>,
         /// The age of the leader's lease, in milliseconds.
         age_ms: u64,

@@ -122,7 +122,7 @@ impl Leader {
         mem::take(&mut self.log)
     }
 
-    /// Extends a session on behalf of a server. Returns false if another server owns it.
+    /// Extends a session on behalf of a server. Returns false if it is not open, or another server owns it.
     pub(super) fn touch(&mut self, server: NodeId, session: i64, now: Now) -> bool {
         self.sessions.touch(session, server, now.monotonic_ms)
     }

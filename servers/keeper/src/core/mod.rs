@@ -18,6 +18,7 @@ pub mod txn;
 mod apply;
 mod audit;
 mod backup;
+mod confirmation;
 mod connection;
 mod forwarder;
 mod forwarding;
@@ -42,7 +43,6 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::{Epoch, NodeId};
 
@@ -195,7 +195,7 @@ impl Keeper {
                 self.open(connection, address, certificate, entropy);
             }
             Input::Frame { connection, frame } => self.frame(connection, &frame),
-            Input::Alive { connection } => self.alive(connection),
+            Input::Alive { connection } => self.extend_session(connection),
             Input::Closed { connection } => self.remove_connection(connection),
             Input::Committed(entries) => self.committed(entries),
             Input::Elected(epoch) => self.on_elected(epoch),
@@ -222,23 +222,10 @@ impl Keeper {
     /// The effects of all inputs since the last call.
     pub fn flush(&mut self) -> Effects {
         (self.event_bytes, self.reply_bytes) = (0, 0);
-        let mut sends = Vec::with_capacity(self.dirty.len());
-        let mut silent = Vec::new();
-        for id in std::mem::take(&mut self.dirty) {
-            if !self.may_send(id) {
-                silent.push(id);
-                continue;
-            }
-            if let Some(connection) = self.connections.get_mut(&id) {
-                connection.is_dirty = false;
-                sends.extend(connection.out.take().map(|bytes| (id, bytes)));
-            }
-        }
-        if !silent.is_empty() {
-            self.report();
-            self.dirty = silent;
-        }
-        let waiting = std::mem::take(&mut self.full).into_iter().collect();
+        let sends = self.take_output();
+        // More replies would only be withheld too, and the host would spin on them.
+        let is_flushed = |id: &ConnectionId| self.connections.get(id).is_none_or(|it| !it.is_dirty);
+        let waiting = self.full.extract_if(.., is_flushed).collect();
         let closes = std::mem::take(&mut self.closes);
         for &id in &closes {
             self.remove_connection(id);
@@ -311,31 +298,11 @@ impl Keeper {
         })
     }
 
-    /// Whether anything may be sent to a client. A client that receives nothing for two thirds of its session
-    /// timeout considers the connection broken, and stops relying on its session. So the server must be
-    /// silent once the session may have less time left than that.
-    fn may_send(&self, id: ConnectionId) -> bool {
-        let Some(connection) = self.connections.get(&id) else { return false };
-        if connection.session().is_none() || self.is_standalone() {
-            return true;
-        }
-        let led_ms = if self.is_leader() { self.lease_ms } else { u64::MAX };
-        let confirmed_ms = connection.confirmed_ms.min(led_ms);
-        let third = u64::try_from(connection.timeout_ms / 3).unwrap_or_default();
-        mutant!(SpeaksWithoutLease => true, else self.now.steady_ms.saturating_sub(confirmed_ms) <= third)
-    }
-
     /// All connections, in a deterministic order.
     fn all_connections(&self) -> Vec<ConnectionId> {
         let mut ids: Vec<_> = self.connections.keys().copied().collect();
         ids.sort_unstable();
         ids
-    }
-
-    fn alive(&mut self, id: ConnectionId) {
-        if let Some(session) = self.connections.get(&id).and_then(Connection::session) {
-            self.touch(session);
-        }
     }
 
     /// Removes a closed connection and its watches. Its session survives until it times out.
@@ -360,8 +327,14 @@ impl Keeper {
         }
     }
 
-    /// Sends the remaining bytes of a connection, and then closes it.
+    /// Closes a connection, after the output that is not withheld.
     fn close_connection(&mut self, id: ConnectionId) {
+        self.discard_withheld_output(id);
+        self.finish_connection(id);
+    }
+
+    /// Closes a connection after all its output, whose last reply tells the client of the end.
+    fn finish_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match std::mem::replace(&mut connection.phase, Phase::Closing) {
             Phase::Closing => return,
@@ -454,6 +427,8 @@ impl Keeper {
 
 #[cfg(test)]
 mod burst_tests;
+#[cfg(test)]
+mod confirmation_tests;
 #[cfg(test)]
 mod durable_tests;
 #[cfg(test)]

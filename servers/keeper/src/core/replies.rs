@@ -148,6 +148,7 @@ impl Keeper {
         while connection.is_ready(applied) {
             if self.delivery.is_some() || self.reply_bytes >= MAX_REPLY_BYTES_PER_TURN || connection.is_full()
             {
+                connection.has_new_reply = true;
                 self.full.insert(id);
                 return;
             }
@@ -167,7 +168,7 @@ impl Keeper {
                         continue;
                     }
                     self.metrics.record_reply(meta.op, 0, Some(ErrorCode::AuthFailed));
-                    return self.close_connection(id);
+                    return self.finish_connection(id);
                 }
                 // It may have waited behind earlier replies, which have revealed later transactions.
                 Item::Submitted { decision: Decision::Applied(reply), operation, .. } => {
@@ -206,7 +207,7 @@ impl Keeper {
                 self.notices.push(self.audit_details.attach(notice, detail));
             }
             if is_last {
-                return self.close_connection(id);
+                return self.finish_connection(id);
             }
         }
     }

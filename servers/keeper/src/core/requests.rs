@@ -28,11 +28,8 @@ impl Keeper {
                 Ok(request) => self.connect(id, &request),
                 Err(error) => self.malformed(id, &format!("malformed connect request: {error}")),
             },
-            Phase::Attached(session) => {
-                if self.leader.is_some() {
-                    connection.confirmed_ms = self.now.steady_ms;
-                }
-                self.touch(session);
+            Phase::Attached(_) => {
+                self.extend_session(id);
                 self.packet(id, frame);
             }
             Phase::ReadOnly => self.packet(id, frame),
@@ -158,7 +155,10 @@ impl Keeper {
             }
             Ok(Request::Sync { path }) => self.sync(id, path),
             Ok(Request::Auth { scheme, auth }) => self.authenticate(id, &scheme, auth.as_deref()),
-            Ok(Request::CloseSession) => self.submit(id, LeaderOp::CloseSession, None),
+            Ok(Request::CloseSession) => {
+                self.connections.entry(id).and_modify(|connection| connection.has_requested_close = true);
+                self.submit(id, LeaderOp::CloseSession, None)
+            }
             Ok(read) => Item::Read(read),
             Err(RequestError::UnknownOperation(op::BACKUP)) => self.backup(id, packet),
             Err(error @ RequestError::UnknownOperation(_)) => {

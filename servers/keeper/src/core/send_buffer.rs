@@ -16,12 +16,18 @@ pub(super) struct SendBuffer {
     chunks: Vec<Bytes>,
     chunk_bytes: usize,
     last: BytesMut,
+    event_bytes: usize,
 }
 
 impl SendBuffer {
     /// The number of bytes.
     pub(super) fn len(&self) -> usize {
         self.chunk_bytes + self.last.len()
+    }
+
+    /// How many of them are events. Unlike replies, those cannot be paused.
+    pub(super) const fn event_bytes(&self) -> usize {
+        self.event_bytes
     }
 
     /// The buffer for a packet that only this connection gets.
@@ -32,8 +38,9 @@ impl SendBuffer {
         &mut self.last
     }
 
-    /// Adds a packet that other connections get as well.
+    /// Adds an event, which other connections may get as well.
     pub(super) fn share(&mut self, packet: &Bytes) {
+        self.event_bytes += packet.len();
         if packet.len() < MIN_SHARED_BYTES {
             self.last.extend_from_slice(packet);
             return;

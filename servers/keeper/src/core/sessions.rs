@@ -99,14 +99,15 @@ impl Sessions {
         self.touch(id, server, now_ms);
     }
 
-    /// Extends a session on behalf of a server. Returns false, and does nothing, if another server owns it.
+    /// Extends a session on behalf of a server. Returns false, and does nothing, if it is not open, or if
+    /// another server owns it.
     pub(super) fn touch(&mut self, id: i64, server: NodeId, now_ms: u64) -> bool {
-        let Some(live) = self.live.get_mut(&id) else { return true };
+        let Some(live) = self.live.get_mut(&id).filter(|live| !live.closing) else { return false };
         if *live.server.get_or_insert(server) != server {
             return false;
         }
         let deadline_ms = Self::deadline(self.interval_ms, self.grace_ms, live.timeout_ms, now_ms);
-        if live.deadline_ms != deadline_ms && !live.closing {
+        if live.deadline_ms != deadline_ms {
             let before = std::mem::replace(&mut live.deadline_ms, deadline_ms);
             self.unschedule(before, id);
             self.by_deadline.entry(deadline_ms).or_default().insert(id);
@@ -172,8 +173,9 @@ mod tests {
         assert_eq!(sessions.expired(2000), [1], "only the owner can extend a session");
         assert!(sessions.close(1) && !sessions.close(1), "it is closed once");
         assert_eq!(sessions.expired(9000), [0; 0]);
-        assert!(sessions.contains(1) && !sessions.is_open(1));
+        assert!(sessions.contains(1) && !sessions.is_open(1) && !sessions.touch(1, HERE, 2001));
         sessions.remove(1);
+        assert!(!sessions.touch(1, HERE, 2002));
         assert!(!sessions.contains(1) && sessions.by_deadline.is_empty());
     }
 

@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::entry::Body;
-use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, NodeId};
 
 use super::*;
 use crate::wire::jute::{Decoder, Encoder};
 use crate::wire::{ErrorCode, op};
 
-const TIMEOUT_MS: i32 = 4_000;
+pub(super) const TIMEOUT_MS: i32 = 4_000;
 
 /// A standalone keeper whose log commits when the test says so.
 pub(super) struct Harness {
@@ -300,10 +300,10 @@ fn an_idle_session_expires_and_cannot_be_resumed() {
     harness.create(me, 1, "/e", 1);
     harness.durable();
     harness.input(Input::Closed { connection: me });
-    harness.advance(3_000);
+    harness.advance(3_500);
     harness.bare(you, -2, op::PING);
     harness.watch(you, 1, op::EXISTS, "/e");
-    harness.advance(1_500);
+    harness.advance(1_000);
     harness.durable();
     assert_eq!(harness.packets(you), [ok(-2), ok(1), event(2, "/e")]);
     assert!(harness.notices.contains(&Notice::SessionExpired { session, timeout_ms: TIMEOUT_MS }));
@@ -443,24 +443,4 @@ fn a_nearly_full_disk_refuses_only_requests_that_add_data() {
     harness.create(me, 5, "/b", 0);
     harness.durable();
     assert_eq!((harness.packets(you), harness.packets(me)), (vec![ok(1)], vec![ok(5)]));
-}
-
-#[test]
-fn a_leader_with_a_stale_lease_withholds_replies() {
-    let member = |node| Member { node: NodeId::new(node), address: format!("h{node}:1") };
-    let mut harness = Harness::with(State::first(Configuration::first(vec![member(1), member(2)])));
-    harness.input(Input::Lease(0));
-    let (client, _) = harness.client(1);
-    harness.advance(u64::from(TIMEOUT_MS.unsigned_abs() / 3));
-    harness.bare(client, -2, op::PING);
-    assert_eq!(harness.packets(client), [ok(-2)]);
-    harness.advance(1);
-    harness.bare(client, -2, op::PING);
-    assert_eq!(
-        harness.packets(client),
-        [],
-        "another leader could expire the session while the client relies on it"
-    );
-    harness.input(Input::Lease(0));
-    assert_eq!(harness.packets(client), [ok(-2)]);
 }

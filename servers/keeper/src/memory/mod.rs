@@ -205,6 +205,10 @@ impl MemoryKeeper {
         self.driver.handle(self.at, replica::Input::Tick);
         self.driver.fail_barriers(reading(self.at, self.awake), &mut self.keeper);
         let silence = self.driver.leader().map(|_| self.at.since(self.driver.replica.status().leader_heard));
+        // Their pings are not read.
+        for (&connection, _) in self.held.iter().filter(|(_, held)| !held.is_empty()) {
+            self.keeper.handle(reading(self.at, self.awake), Input::Alive { connection });
+        }
         self.step(Input::LeaderSilence(silence.map_or(0, millis)));
         self.step(Input::Tick);
         self.request_link();
