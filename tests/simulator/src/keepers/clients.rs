@@ -121,6 +121,15 @@ impl Client {
         self.is_connected && !self.is_read_only
     }
 
+    /// The number of its last request before those that are outstanding.
+    fn last_settled(&self) -> u64 {
+        let first = self.outstanding.iter().find_map(|(_, request)| match request {
+            Request::Add(number) | Request::Set(number) | Request::Take(number) => Some(number),
+            _ => None,
+        });
+        first.map_or(self.number, |first| first - 1)
+    }
+
     fn believes(&self, now: u64) -> bool {
         self.lock == Lock::Held && self.may_write() && now < self.trusts_until()
     }
@@ -393,6 +402,9 @@ impl World {
         client.seen = zxid;
         client.answered = now;
         let is_done = error == 0;
+        if matches!(request, Request::Read { .. }) && !client.is_read_only {
+            history.read_after(name, client.last_settled());
+        }
         match request {
             Request::Add(number) | Request::Set(number) if is_done => {
                 history.expect_done(name, number);

@@ -21,6 +21,8 @@ pub(super) struct History {
     last_zxid: i64,
     /// The number of each client's last executed request.
     done: BTreeMap<usize, u64>,
+    /// The number of each client's last request that precedes an answered read.
+    overtaken: BTreeMap<usize, u64>,
     /// The zxids at which the shared znode changed.
     changes: Vec<i64>,
     /// The passwords of the sessions that are not closed.
@@ -111,6 +113,15 @@ impl History {
         let last = self.done.entry(client).or_default();
         assert!(number > *last, "request {number} of client {client} is executed after its request {last}");
         *last = number;
+        assert!(
+            self.overtaken.get(&client).is_none_or(|&overtaken| number > overtaken),
+            "request {number} of client {client} is executed after its later read"
+        );
+    }
+
+    /// Records an answered read. The client's earlier requests are executed by now or never, on any connection.
+    pub(super) fn read_after(&mut self, client: usize, number: u64) {
+        self.overtaken.insert(client, number);
     }
 
     /// Checks that an acknowledged request was executed.

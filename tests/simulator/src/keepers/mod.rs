@@ -4,9 +4,9 @@
 //! bootstrap without knowing each other, lose their disks, and an operator adds and removes some. Clients
 //! write, read, hold locks and move between servers. These guarantees are checked throughout: a request is
 //! executed exactly once if it was acknowledged, and never twice; each client's requests are executed in
-//! order; reads are monotonic; after a `sync`, a client sees everything that was acknowledged before; and no
-//! two clients ever believe that they hold the same lock. Each run ends with one of the `scenarios`, and
-//! one of the `recoveries`.
+//! order, across connections and including its reads; reads are monotonic; after a `sync`, a client sees
+//! everything that was acknowledged before; and no two clients ever believe that they hold the same lock.
+//! Each run ends with one of the `scenarios`, and one of the `recoveries`.
 
 mod clients;
 mod connections;
