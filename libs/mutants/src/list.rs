@@ -292,6 +292,8 @@ mutants! {
     SpeaksWithoutLease,
     /// A standalone server sends events to a client that it no longer hears.
     StandaloneAlwaysSpeaks,
+    /// A deposed leader answers clients whose sessions it confirmed after its lease.
+    DeposedLeaderConfirms,
     /// A `sync` is answered at once.
     SyncAnsweredAtOnce,
     /// A client that moves from another server is served before the move is logged.

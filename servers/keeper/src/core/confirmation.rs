@@ -37,6 +37,14 @@ impl Keeper {
         }
     }
 
+    /// Limits a leader's own confirmations to its lease, before it steps down. Its successor knows none of them.
+    pub(super) fn revoke_confirmations_after_lease(&mut self) {
+        let led_ms = mutant!(DeposedLeaderConfirms => u64::MAX, else self.led_ms());
+        for connection in self.connections.values_mut() {
+            connection.confirmed_ms = connection.confirmed_ms.min(led_ms);
+        }
+    }
+
     /// Takes the output that may be sent. Connections whose output is withheld stay dirty.
     pub(super) fn take_output(&mut self) -> Vec<(ConnectionId, Bytes)> {
         let mut sends = Vec::with_capacity(self.dirty.len());
@@ -98,10 +106,13 @@ impl Keeper {
         {
             return true;
         }
-        let can_be_deposed = self.is_leader() && !self.is_standalone();
-        let led_ms = if can_be_deposed { self.lease_ms } else { u64::MAX };
-        let confirmed_ms = connection.confirmed_ms.min(led_ms);
+        let confirmed_ms = connection.confirmed_ms.min(self.led_ms());
         let third = u64::try_from(connection.timeout_ms / 3).unwrap_or_default();
         mutant!(SpeaksWithoutLease => true, else self.now.steady_ms.saturating_sub(confirmed_ms) <= third)
+    }
+
+    /// The time up to which confirmations count. A leader of an ensemble may have been deposed after it.
+    fn led_ms(&self) -> u64 {
+        if self.is_leader() && !self.is_standalone() { self.lease_ms } else { u64::MAX }
     }
 }

@@ -78,6 +78,21 @@ fn a_leader_with_a_stale_lease_withholds_replies() {
 }
 
 #[test]
+fn a_deposed_leader_answers_only_within_a_third_of_its_lease() {
+    for (pause_ms, expected) in [(THIRD_MS, vec![ok(-2)]), (THIRD_MS + 1, vec![])] {
+        let mut harness = leader_of_two();
+        let (client, _) = harness.client(1);
+        harness.advance(pause_ms);
+        harness.bare(client, -2, op::PING);
+        harness.input(Input::SteppedDown);
+        assert_eq!(harness.packets(client), expected);
+        harness.advance(1);
+        harness.bare(client, -2, op::PING);
+        assert_eq!(harness.packets(client), [], "its successor has never heard of these pings");
+    }
+}
+
+#[test]
 fn an_event_for_a_silent_client_waits_for_its_next_packet() {
     for mut harness in standalone_and_leader() {
         let (watcher, _) = harness.silent_watcher();

@@ -154,7 +154,7 @@ impl Keeper {
             self.forwarder.link = None;
             self.forwarder.in_flight.clear();
             self.forwarder.close();
-            self.leader = None;
+            self.resign();
         }
         let last = self.state.tree.last_zxid();
         for connection in self.connections.values_mut() {
@@ -196,7 +196,14 @@ impl Keeper {
     /// Handles the loss of leadership.
     pub(super) fn on_step_down(&mut self) {
         self.elected = None;
-        if self.leader.take().is_some() {
+        self.resign();
+    }
+
+    /// Drops the leader's state, if this server has it.
+    fn resign(&mut self) {
+        if self.is_leader() {
+            self.revoke_confirmations_after_lease();
+            self.leader = None;
             self.forwarder.close();
         }
     }
