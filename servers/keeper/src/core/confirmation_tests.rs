@@ -30,6 +30,14 @@ impl Harness {
         self.input(Input::Lease(0));
     }
 
+    fn elect_again(&mut self) {
+        let epoch = Epoch::new(9, NodeId::new(1));
+        let opening = self.opening(epoch);
+        self.input(Input::Elected(epoch));
+        self.input(Input::Committed(vec![opening]));
+        self.input(Input::Lease(0));
+    }
+
     /// A client that has been silent for too long when one of its watches fires.
     fn silent_watcher(&mut self) -> (ConnectionId, i64) {
         let (watcher, session) = self.client(1);
@@ -89,6 +97,44 @@ fn a_deposed_leader_answers_only_within_a_third_of_its_lease() {
         harness.advance(1);
         harness.bare(client, -2, op::PING);
         assert_eq!(harness.packets(client), [], "its successor has never heard of these pings");
+    }
+}
+
+#[test]
+fn a_leader_that_is_elected_again_sends_its_withheld_replies_without_a_ping() {
+    let mut harness = leader_of_two();
+    let (client, _) = harness.client(1);
+    harness.advance(THIRD_MS + 1);
+    harness.watch(client, 1, op::EXISTS, "/");
+    harness.input(Input::SteppedDown);
+    assert_eq!(harness.packets(client), []);
+    harness.elect_again();
+    assert_eq!(harness.packets(client), [ok(1)]);
+}
+
+#[test]
+fn an_unknown_operation_releases_no_withheld_output() {
+    let mut harness = leader_of_two();
+    let (client, _) = harness.client(1);
+    harness.advance(THIRD_MS + 1);
+    harness.bare(client, 1, 9999);
+    assert_eq!((harness.packets(client), &harness.closed), (vec![], &vec![client]));
+}
+
+#[test]
+fn a_later_leader_keeps_the_timeout_of_a_resumed_session() {
+    for mut harness in standalone_and_leader() {
+        let (_, session) = harness.client(1);
+        let (client, timeout_ms) = (harness.open(2), 2 * TIMEOUT_MS);
+        harness.frame(client, |encoder| {
+            encoder.int(0).long(0).int(timeout_ms).long(session).buffer(Some(&[7; 16])).boolean(false);
+        });
+        harness.durable();
+        assert_eq!(harness.connect_response(client), (timeout_ms, session));
+        harness.input(Input::SteppedDown);
+        harness.elect_again();
+        harness.lead_for(7 * THIRD_MS);
+        assert!(harness.notices.contains(&Notice::SessionExpired { session, timeout_ms }));
     }
 }
 

@@ -13,7 +13,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::Epoch;
 
 use super::connection::{Decision, Item, LeaderOp, Phase};
-use super::forwarding::{Forward, LOCAL_LINK, LeaderReply, Refusal, SELF, origin};
+use super::forwarding::{Forward, LOCAL_LINK, LeaderReply, Refusal, origin};
 use super::leader::{Leader, LeaderContext, SessionParams};
 use super::{ConnectionId, Keeper};
 use crate::wire::{Request, Write};
@@ -131,9 +131,12 @@ impl Keeper {
         connection.confirmed_ms = steady_ms;
         let ticket = self.forwarder.next_ticket();
         if let Some(mut leader_context) = self.leader_context() {
-            let refused = leader_context.resume(origin(LOCAL_LINK, ticket), params, is_standalone);
+            // A later leader takes the timeout from the log.
+            let timeout_ms = leader_context.leader.sessions().timeout_ms(params.session);
+            let is_logged = !is_standalone || timeout_ms != Some(params.timeout_ms);
+            let refused = leader_context.resume(origin(LOCAL_LINK, ticket), params, is_logged);
             let after = leader_context.leader.last_zxid();
-            if is_standalone || refused.is_some() {
+            if !is_logged || refused.is_some() {
                 return self.resumed(id, params, refused.is_none(), after);
             }
         } else if self.forwarder.is_open {
@@ -249,10 +252,8 @@ impl Keeper {
             Phase::ReadOnly => return self.close_connection(id),
             Phase::New | Phase::Attached(_) | Phase::Closing => {}
         }
-        if let Some(session) = connection.session() {
-            // A new leader does not know yet which server owns the session.
-            self.touch(session);
-        }
+        // A new leader does not know yet which server owns the session, and has not confirmed it.
+        self.extend_session(id);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.is_out_of_order() {
             // A refusal was lost and a later request was executed, so FIFO order cannot be preserved.
@@ -345,7 +346,7 @@ impl Keeper {
             ),
             Forward::Resume { ticket, session, timeout_ms, password } => {
                 let params = SessionParams { session, timeout_ms, password };
-                (ticket, leader_context.resume(origin(link, ticket), params, false))
+                (ticket, leader_context.resume(origin(link, ticket), params, true))
             }
             Forward::CloseSession { ticket, session } => {
                 (ticket, leader_context.close_session(session, Some(origin(link, ticket))))
@@ -359,16 +360,9 @@ impl Keeper {
         self.leader_replies.extend(refused.map(|refused| (link, LeaderReply::Refused { ticket, refused })));
     }
 
-    /// Records activity of a session.
+    /// Records activity of a session, for the next report to the leader.
     pub(super) fn touch(&mut self, session: i64) {
-        match &mut self.leader {
-            Some(leader) => {
-                leader.touch(SELF, session, self.now);
-            }
-            None => {
-                self.forwarder.touched.insert(session);
-            }
-        }
+        self.forwarder.touched.insert(session);
     }
 
     /// Reports the active sessions to the leader.

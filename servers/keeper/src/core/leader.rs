@@ -197,13 +197,13 @@ impl LeaderContext<'_> {
 
     /// Resumes a session, if it is alive and the password matches.
     ///
-    /// In an ensemble this is logged: the previous server may still hold requests of the client, which must
+    /// An ensemble must log this: the previous server may still hold requests of the client, which must
     /// not be executed after the move. It learns from the log that it no longer owns the session.
     pub(super) fn resume(
         &mut self,
         origin: Origin,
         params: SessionParams,
-        is_standalone: bool,
+        is_logged: bool,
     ) -> Option<Refusal> {
         let SessionParams { session, timeout_ms, password } = params;
         let leader = &mut *self.leader;
@@ -214,7 +214,7 @@ impl LeaderContext<'_> {
             return Some(leader.refused(ErrorCode::SessionExpired));
         }
         leader.sessions.attach(session, server, timeout_ms, self.now.monotonic_ms);
-        if !is_standalone {
+        if is_logged {
             let change = Change::ResumeSession { timeout_ms };
             let txn = Txn { zxid: leader.last_zxid, session, time_ms: self.now.wall_ms, change };
             leader.log.push(LoggedTxn { txn, origin: Some(origin) });

@@ -206,6 +206,10 @@ impl Keeper {
             {
                 self.notices.push(self.audit_details.attach(notice, detail));
             }
+            if is_last && matches!(result, Err(ErrorCode::Unimplemented)) {
+                // Unlike the other last replies, this one leaves the client relying on its session.
+                return self.close_connection(id);
+            }
             if is_last {
                 return self.finish_connection(id);
             }
