@@ -50,6 +50,38 @@ impl Operator {
             min_voters,
         }
     }
+
+    /// Checks a committed change of the members against the target.
+    pub(super) fn check(&mut self, before: Option<&Configuration>, members: &Configuration) {
+        if let Some(before) = before {
+            // The removal of an unwanted learner costs no vote, even if it was about to get one.
+            let is_dropped =
+                |&node: &NodeId| !self.target.contains(&number(node)) && members.member(node).is_none();
+            let dropped = pending_voters(before).filter(is_dropped).count();
+            if dropped > 0 {
+                self.min_voters = self.min_voters.min(voter_count(before) - dropped);
+            }
+        }
+        let is_observer = |node| Some(number(node)) == self.observer;
+        assert!(!members.voters.iter().any(|voter| is_observer(voter.node)), "an observer votes");
+        let (voters, min) = (voter_count(members), self.min_voters);
+        assert!(
+            voters >= min,
+            "there are {voters} voters, and the operator has never wanted fewer than {min}"
+        );
+    }
+}
+
+/// The new servers of replacements that are between their two steps, when neither server votes.
+fn pending_voters(members: &Configuration) -> impl Iterator<Item = NodeId> {
+    let between =
+        members.replacements.iter().filter(|it| !members.is_voter(it.old) && !members.is_voter(it.new));
+    between.map(|replacement| replacement.new)
+}
+
+/// The number of voters, including the pending ones.
+fn voter_count(members: &Configuration) -> usize {
+    members.voters.len() + pending_voters(members).count()
 }
 
 /// The operator's credentials.

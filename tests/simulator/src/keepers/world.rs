@@ -8,7 +8,6 @@ use fastrand::Rng;
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_keeper::core::{ConnectionId, Keeper};
-use quorumkv_protocol::membership::Replacement;
 use quorumkv_protocol::{EntryId, NodeId};
 
 use super::Summary;
@@ -16,7 +15,7 @@ use super::clients::{Client, Role};
 use super::connections::ClientConnection;
 use super::forwarding::{ForwardingLink, LinkMessage};
 use super::history::History;
-use super::members::{Machines, list, number};
+use super::members::{Machines, list};
 use super::operator::Operator;
 use super::servers::Server;
 use super::succession::Succession;
@@ -328,16 +327,7 @@ impl World {
             return;
         };
         self.note(|| render::configuration(members));
-        // Between the two steps of a replacement, neither may vote.
-        let is_between = |it: &&Replacement| !members.is_voter(it.old) && !members.is_voter(it.new);
-        let voters = members.voters.len() + members.replacements.iter().filter(is_between).count();
-        let observer = self.operator.observer;
-        assert!(members.voters.iter().all(|voter| Some(number(voter.node)) != observer), "an observer votes");
-        assert!(
-            voters >= self.operator.min_voters,
-            "there are {voters} voters, and the operator has never wanted fewer than {}",
-            self.operator.min_voters
-        );
+        self.operator.check(before.as_ref(), members);
     }
 
     /// Checks that all servers have applied identical states.
