@@ -106,10 +106,8 @@ impl World {
         if !std::mem::replace(&mut connection.is_closed, true) {
             let ClientConnection { client, server, is_excused, .. } = *connection;
             let is_left = self.lives(server, connection_incarnation) && !self.clients[client].ends();
-            // A server that waits to be added has no leader, and sends its clients elsewhere.
-            let is_member = self.history.members.as_ref().is_none_or(|it| it.member(server).is_some());
             assert!(
-                !(self.sole_victim.is_some() && is_left && is_member) || is_excused,
+                !(self.sole_victim.is_some() && is_left) || is_excused,
                 "{server} closes the connection of client {client} though only the leader died"
             );
             self.client_loses(client, name);

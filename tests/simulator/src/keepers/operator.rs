@@ -234,6 +234,10 @@ impl World {
     pub(super) fn switch_off(&mut self, id: NodeId) {
         if self.operator.released.remove(&id) {
             self.abandon(id);
+            // If it has lost its disk meanwhile, its machine runs a server with another id.
+            if let Some(successor) = self.machine(number(id)) {
+                self.abandon(successor);
+            }
         }
     }
 
