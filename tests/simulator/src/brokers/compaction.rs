@@ -33,6 +33,9 @@ const SEGMENT_OFFSETS: i64 = 8;
 /// The partition in which some batches cannot be filtered.
 const OBSTRUCTED: i32 = 1;
 
+/// The key of a record in a compacted topic.
+pub(super) type Key = [u8; 4];
+
 /// The settings of a compacted topic.
 pub(super) fn settings() -> [(&'static str, String); 4] {
     [
@@ -125,15 +128,15 @@ impl History {
     /// Checks the records that a pass has removed from `log`.
     fn check_removals(&mut self, partition: i32, log: &PartitionLog, removed: &[i64], now_ms: i64) {
         for &offset in removed {
-            let committed = |offset| decode(self.record(partition, offset).expect("it is committed"));
-            let (key, is_tombstone) = committed(offset);
+            let (key, is_tombstone) = decode(self.record(partition, offset).expect("it is committed"));
+            let offsets = &self.offsets_by_key[&(partition, key)];
             let age_ms = now_ms - self.born_ms(partition, offset);
             assert!(offset + 1 < log.end, "the last record, {offset}, is compacted");
             assert!(age_ms >= MIN_LAG_MS, "record {offset} is compacted after {age_ms} ms");
-            if !(offset + 1..log.end).any(|later| committed(later).0 == key) {
+            if !offsets.iter().any(|later| (offset + 1..log.end).contains(later)) {
                 assert!(is_tombstone, "record {offset} is the last of its key, and is compacted");
                 assert!(age_ms >= TOMBSTONE_MS, "the tombstone at {offset} expires after {age_ms} ms");
-                let is_revived = log.batches.values().any(|stored| decode(stored).0 == key);
+                let is_revived = offsets.iter().any(|other| log.batches.contains_key(other));
                 assert!(!is_revived, "a record outlives the tombstone at {offset}");
             }
             self.compacted.insert((partition, offset));
@@ -171,13 +174,17 @@ fn run_pass(partition: i32, log: &mut PartitionLog, plan: Plan, max_keys: usize,
     removed
 }
 
-/// The key of a batch's only record, and whether that is a tombstone.
-fn decode(stored: &Bytes) -> (Vec<u8>, bool) {
+fn decode(stored: &Bytes) -> (Key, bool) {
+    keyed_record(stored).expect("each record has a key")
+}
+
+/// The key of a batch's only record, and whether that is a tombstone. `None` if the topic is not compacted.
+pub(super) fn keyed_record(stored: &Bytes) -> Option<(Key, bool)> {
     let mut found = None;
     records::read(stored, |record| {
-        found = record.key.map(|key| (key.to_vec(), record.value.is_none()));
+        found = record.key.and_then(|key| Some((key.try_into().ok()?, record.value.is_none())));
         true
     })
     .expect("producers send valid batches");
-    found.expect("each record has a key")
+    found
 }

@@ -12,6 +12,7 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, NodeId, Version};
 
 use super::admins::SETTINGS;
+use super::compaction::{Key, keyed_record};
 use super::members::GROUP;
 
 /// The topic of all clients.
@@ -43,6 +44,15 @@ pub(super) fn append(records: &mut Records, parts: &[PartitionBatch]) {
     }
 }
 
+/// The entry and the times of a record.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) entry: EntryId,
+    /// The time that its producer has given it.
+    pub(super) timestamp_ms: i64,
+    pub(super) committed_ms: i64,
+}
+
 /// Everything committed so far.
 pub(super) struct History {
     entries: BTreeMap<Version, Arc<Entry<Change>>>,
@@ -52,8 +62,10 @@ pub(super) struct History {
     pub(super) members: Configuration,
     /// The end offset of the acknowledged records, by partition.
     pub(super) acknowledged: BTreeMap<i32, i64>,
-    /// For each record, by partition: its entry, and its commit time in milliseconds.
-    origins: BTreeMap<i32, Vec<(EntryId, i64)>>,
+    /// For each record, by partition.
+    origins: BTreeMap<i32, Vec<Origin>>,
+    /// The offsets of the records with each key, by partition.
+    pub(super) offsets_by_key: BTreeMap<(i32, Key), Vec<i64>>,
     /// The first offsets of the partitions.
     pub(super) starts: BTreeMap<i32, i64>,
     /// The partitions and offsets of the records that some broker has rightly compacted.
@@ -74,6 +86,7 @@ impl History {
             records: Records::new(),
             numbers: BTreeMap::new(),
             origins: BTreeMap::new(),
+            offsets_by_key: BTreeMap::new(),
             starts: BTreeMap::new(),
             compacted: BTreeSet::new(),
             notes: Vec::new(),
@@ -106,8 +119,15 @@ impl History {
             Body::Write(Change::Append(parts)) => {
                 append(&mut self.records, parts);
                 for part in parts {
-                    self.numbered(&part.batch);
-                    self.origins.entry(part.partition.index).or_default().push((entry.id, now_ms));
+                    let batch = Batch::read(&part.batch).expect("it was read before");
+                    let partition = part.partition.index;
+                    self.numbered(&batch);
+                    let origin =
+                        Origin { entry: entry.id, timestamp_ms: batch.newest_ms, committed_ms: now_ms };
+                    self.origins.entry(partition).or_default().push(origin);
+                    if let Some((key, _)) = keyed_record(&part.batch) {
+                        self.offsets_by_key.entry((partition, key)).or_default().push(batch.base);
+                    }
                 }
             }
             Body::Write(Change::Trim(trims)) => {
@@ -141,14 +161,13 @@ impl History {
         self.starts.get(&partition).copied().unwrap_or_default()
     }
 
-    /// The entry of the record at an offset, and when it was committed.
-    pub(super) fn origin(&self, partition: i32, offset: i64) -> Option<(EntryId, i64)> {
+    /// The origin of the record at an offset.
+    pub(super) fn origin(&self, partition: i32, offset: i64) -> Option<Origin> {
         self.origins.get(&partition)?.get(usize::try_from(offset).ok()?).copied()
     }
 
     /// The records of an idempotent producer are stored exactly once, in order.
-    fn numbered(&mut self, record: &[u8]) {
-        let batch = Batch::read(record).expect("it was read before");
+    fn numbered(&mut self, batch: &Batch) {
         if batch.producer >= 0 {
             let last = self.numbers.insert(batch.producer, batch.sequence);
             let next = last.map_or(0, |last| last + 1);

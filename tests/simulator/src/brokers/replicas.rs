@@ -4,6 +4,7 @@ use quorumkv_broker::core::Input;
 use quorumkv_broker::wire::records::ProduceResponse;
 use quorumkv_protocol::NodeId;
 
+use super::history::Origin;
 use super::world::{World, number};
 
 /// A follower whose messages have not reached the leader for this many microseconds is out of sync.
@@ -43,8 +44,8 @@ impl World {
     pub(super) fn expect_replicas(&self, response: &ProduceResponse) {
         let answer = &response.responses[0].partition_responses[0];
         let required = self.min_in_sync.min(self.history.fewest_voters);
-        let entry = self.history.origin(answer.index, answer.base_offset).filter(|_| answer.error_code == 0);
-        if let Some((entry, _)) = entry.filter(|_| required > 1) {
+        let origin = self.history.origin(answer.index, answer.base_offset).filter(|_| answer.error_code == 0);
+        if let Some(Origin { entry, .. }) = origin.filter(|_| required > 1) {
             let holders = self.servers.values().filter(|server| server.holds(entry)).count();
             assert!(
                 holders >= required,

@@ -4,7 +4,6 @@
 use quorumkv_broker::core::Input;
 use quorumkv_broker::core::log::PartitionId;
 use quorumkv_broker::storage::retention::age_origin_ms;
-use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::NodeId;
 
 use super::history::{History, PARTITIONS};
@@ -31,8 +30,7 @@ pub(super) fn timestamp(number: i32, now: u64) -> i64 {
 impl History {
     /// The timestamp of a record, and the time of its commit.
     pub(super) fn times(&self, partition: i32, offset: i64) -> Option<(i64, i64)> {
-        let batch = Batch::read(self.record(partition, offset)?).ok()?;
-        Some((batch.newest_ms, self.origin(partition, offset)?.1))
+        self.origin(partition, offset).map(|origin| (origin.timestamp_ms, origin.committed_ms))
     }
 
     /// No record is removed before it is as old as the retention, by its timestamp if that is a real one.
