@@ -100,6 +100,7 @@ impl World {
                     return self.break_link(name);
                 };
                 process.links.insert(number, name);
+                self.close_replaced_link(from, to, name);
                 let incarnation = self.server(to).incarnation;
                 self.links.get_mut(&name).expect("it was there").accepted = Some((incarnation, number));
                 self.transmit(name, 1, LinkMessage::Welcome(epoch, number));
@@ -117,6 +118,17 @@ impl World {
                 }
             }
             LinkMessage::LeaderReply(reply) => self.handle_keeper_input(from, Input::LeaderReplied(reply)),
+        }
+    }
+
+    /// As keeperd does: if an abandoned request was delayed, it replaces the link that the follower uses.
+    fn close_replaced_link(&mut self, from: NodeId, to: NodeId, by: u64) {
+        if let Some(name) = self.link_of(from).filter(|&name| name != by)
+            && self.links[&name].to == to
+            && self.links[&name].accepted.is_some()
+        {
+            self.note(|| format!("a delayed request replaces the forwarding link from {from} to {to}"));
+            self.break_link(name);
         }
     }
 
