@@ -193,7 +193,7 @@ async fn a_session_is_lost_when_its_renewals_are_not_answered() {
     let first = session.valid_until().unwrap();
     session.renewed().await.unwrap();
     let second = session.valid_until().unwrap();
-    drop(node);
+    node.stop_answering_extensions();
     assert_eq!(session.lost().await, LeaseLost::Unconfirmed);
     assert!(first < second && second <= Instant::now());
 }

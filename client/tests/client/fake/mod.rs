@@ -96,6 +96,11 @@ impl FakeNode {
         Self { address, shared, task }
     }
 
+    /// Closes the connection of each later extension. Unlike a drop, this keeps the port from other tests.
+    pub(crate) fn stop_answering_extensions(&self) {
+        *self.shared.extensions.lock().unwrap() = Box::new(|_| None);
+    }
+
     /// All requests so far, without probes and other status requests.
     pub(crate) fn seen(&self) -> Vec<RequestEnvelope> {
         let seen = self.shared.seen.lock().unwrap();
