@@ -1,6 +1,7 @@
 //! Progress is monotonic. A node's commit index does not decrease while it runs. The accepted epoch of its
 //! durable log does not decrease, even across crashes, unless it has promised a higher one
-//! (docs/design/writes.md#replication).
+//! (docs/design/writes.md#replication), or starts from a state that is ahead of that log
+//! (docs/decisions/0003-state-ahead-of-log.md).
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,12 @@ impl Progress {
         let saved = node.saved.applied.version;
         let before = self.applied.insert(id, saved).unwrap_or(Version::ZERO);
         assert!(saved >= before, "the saved state of {id} went back from {before} to {saved}");
+        let log = &node.disk.synced;
+        if log.base == node.saved.applied && log.last() == log.base {
+            // The reset drops only entries that conflict with a committed one. The promise to the leader
+            // that sent that one may have been lost in the crash.
+            self.accepted.remove(&id);
+        }
         self.check_accepted(id, node);
     }
 
