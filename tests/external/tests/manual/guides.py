@@ -54,8 +54,10 @@ def three_machines() -> None:
             nodes.append(on(host).start("kvd --config ../kvd.toml --data-dir data"))
             own.run(wait)
     with Page("docs/operate/membership.md") as page:
-        nodes[2] = on("kv4").start(page.take("kvd --peers"))
+        removed, nodes[2] = nodes[2], on("kv4").start(page.take("kvd --peers"))
         own.run(page.take("member add"))
+        # It must hear of its removal before the others stop, or it would outlive its cluster.
+        assert removed.wait_for_exit() == 3
         assert sorted(re.findall(r"kv\d", own.run("kvctl member list"))) == ["kv1", "kv2", "kv4"]
         expect_value(own, "kv4", "greeting", "hello")
     with Page("docs/operate/backups.md") as page:

@@ -92,6 +92,10 @@ class Terminal:
         until(f"{what} after:\n{self.block.code}", lambda: self.shell.poll() is not None or holds(), seconds)
         assert self.shell.poll() is None, f"this has failed:\n{self.block.code}"
 
+    def wait_for_exit(self) -> int:
+        """Returns the status of the command whose failure ends the shell."""
+        return self.shell.wait(PATIENCE_SECONDS)
+
     def close(self) -> None:
         """Presses Ctrl-C, and waits for the command in the foreground."""
         os.killpg(self.shell.pid, signal.SIGINT)
