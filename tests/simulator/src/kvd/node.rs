@@ -152,7 +152,8 @@ impl World {
         if node.incarnation == 1 {
             node.journal.open().expect("an empty disk has an empty log");
         }
-        if !node.disk.synced.holds(node.saved.applied) {
+        let is_reset = !node.disk.synced.holds(node.saved.applied);
+        if is_reset {
             let is_written =
                 node.journal.write(&[LogRecord::Base(node.saved.applied)]) && node.journal.sync();
             assert!(is_written, "no disk fails at a start");
@@ -183,6 +184,9 @@ impl World {
         });
         if incarnation == 1 {
             self.install_release(id);
+        }
+        if is_reset {
+            self.invariants.log_reset(id);
         }
         self.invariants.started(id, promise, &self.nodes);
         self.note(|_| {

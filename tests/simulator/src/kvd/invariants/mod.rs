@@ -260,6 +260,11 @@ impl Invariants {
         self.repairs.over(id);
     }
 
+    /// A node resets its log at a start, because its state is ahead.
+    pub(crate) fn log_reset(&mut self, id: NodeId) {
+        self.progress.log_reset(id);
+    }
+
     /// A node's epoch is established.
     pub(crate) fn established(&mut self, id: NodeId, epoch: Epoch, now: u64, nodes: &BTreeMap<NodeId, Node>) {
         let knows_damage = nodes[&id].process.as_ref().is_some_and(Process::knows_damage);

@@ -24,13 +24,13 @@ impl Progress {
         let saved = node.saved.applied.version;
         let before = self.applied.insert(id, saved).unwrap_or(Version::ZERO);
         assert!(saved >= before, "the saved state of {id} went back from {before} to {saved}");
-        let log = &node.disk.synced;
-        if log.base == node.saved.applied && log.last() == log.base {
-            // The reset drops only entries that conflict with a committed one. The promise to the leader
-            // that sent that one may have been lost in the crash.
-            self.accepted.remove(&id);
-        }
         self.check_accepted(id, node);
+    }
+
+    /// The reset drops only entries that conflict with a committed one. The promise to the leader that sent
+    /// that one may have been lost in the crash.
+    pub(super) fn log_reset(&mut self, id: NodeId) {
+        self.accepted.remove(&id);
     }
 
     pub(super) fn observe(&mut self, id: NodeId, committed: Version, node: &Node) {
