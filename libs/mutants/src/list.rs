@@ -78,6 +78,8 @@ mutants! {
     TornTailStays,
     /// A trimmed segment is recycled before its rename is durable.
     ReusedSegmentKeepsName,
+    /// A segment gets no seal when its successor begins.
+    SegmentNotSealed,
 
     // Snapshots (docs/design/recovery.md#catching-up).
     /// A snapshot is installed after its first chunk.
@@ -474,6 +476,10 @@ mutants! {
     // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
     /// The check of a lease's keys stays valid after another key was attached.
     LeaseCheckKept,
+    /// A follower accepts an append after an entry that differs from its committed one.
+    CommittedEntryNotCompared,
+    /// A new leader adopts the commit version of a voter whose log differs from its own.
+    CommitOfOtherLogAdopted,
     /// The leader keeps the rights of an entry that was dropped from its log.
     DroppedRightsKept,
     /// Leases run only on regular heartbeats, however rare those are.

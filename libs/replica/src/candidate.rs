@@ -165,15 +165,18 @@ impl Candidate {
             .filter(|(node, _)| **node != core.me)
             .map(|(&node, grant)| (node, grant.last))
             .collect();
-        // Every commit that a voter of the quorum knew is in the log that was adopted from it.
-        let committed = self.grants.values().map(|grant| grant.committed).max().unwrap_or_default();
+        // A commit version applies only to the log that it came with. After a crash, a voter may know a commit
+        // of a later epoch than this one (docs/decisions/0003-state-ahead-of-log.md).
+        let is_prefix =
+            |grant: &&Grant| mutant!(CommitOfOtherLogAdopted => true, else core.log.holds(grant.last));
+        let committed = self.grants.values().filter(is_prefix).map(|grant| grant.committed).max();
         let opening = EntryId::new(epoch, core.log.last().next());
         let (now, compared) = (core.now, core.now + core.settings.compare);
         let mut leader = Leader::new(epoch, opening.version, &core.peers(), opening.version, now, compared);
         for (node, last) in grants {
             leader.expect(node, core.log.last_possible_match(last));
         }
-        core.commit(committed.min(core.log.last()));
+        core.commit(committed.unwrap_or_default().min(core.log.last()));
         mutant!(OpeningSkipped => leader.skip_opening(),
             else core.append_own(Arc::new(Entry { id: opening, body: Body::Open.into() })));
         Some(leader)

@@ -84,8 +84,8 @@ impl<M: Machine> Core<M> {
     /// Locates an append in the log.
     pub(crate) fn place(&mut self, append: Append<M::Payload>) -> Placement<M::Payload> {
         let at = append.previous.version;
-        // The entries that are committed here are in the log of every later leader, so the logs match there
-        // without a comparison.
+        // `contradicts_commit` has compared the committed entry, if the append reaches it. If not, only a deposed
+        // leader can lack that entry, and no quorum joins this node's acknowledgement.
         let differs = at > self.committed && !self.log.holds(append.previous);
         if mutant!(PreviousNotCompared => false, else differs) {
             mutant!(TruncatesCommitted => self.log.truncate_after(self.applied));
@@ -133,9 +133,15 @@ impl<M: Machine> Core<M> {
         true
     }
 
-    /// Whether received entries conflict with the locally committed log.
-    pub(crate) fn contradicts_commit(&self, entries: &[Arc<Entry<M::Payload>>]) -> bool {
+    /// Whether received entries, or the one before them, conflict with the locally committed log. Those of a
+    /// deposed leader can, after a crash in which the state kept a commit and the log lost the promise before
+    /// it (docs/decisions/0003-state-ahead-of-log.md).
+    pub(crate) fn contradicts_commit(&self, previous: EntryId, entries: &[Arc<Entry<M::Payload>>]) -> bool {
         let committed = self.committed_id();
+        let differs = previous.version == committed.version && previous != committed;
+        if mutant!(CommittedEntryNotCompared => false, else differs) {
+            return true;
+        }
         entries.iter().any(|entry| {
             let id = entry.id;
             (id.version == committed.version && id != committed)

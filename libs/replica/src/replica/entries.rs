@@ -51,7 +51,7 @@ impl<M: Machine> Replica<M> {
             self.deferred = Some(DeferredAppend { from, correlation, append, wrap });
             return;
         }
-        if self.core.contradicts_commit(&append.entries) {
+        if self.core.contradicts_commit(append.previous, &append.entries) {
             return self.core.protocol_violation(from, "entries conflict with committed entries");
         }
         self.follower.committed = self.follower.committed.max(committed);

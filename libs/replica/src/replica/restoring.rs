@@ -45,7 +45,8 @@ impl<M: Machine> Replica<M> {
             // The logs match within the leader's retained log after all, so normal replication resumes.
             return self.puller.cancel();
         };
-        if !is_valid_sequence(previous, &entries, ..epoch) || self.core.contradicts_commit(&entries) {
+        if !is_valid_sequence(previous, &entries, ..epoch) || self.core.contradicts_commit(previous, &entries)
+        {
             let what = "fetched entries are not consecutive, or conflict with committed entries";
             return self.core.protocol_violation(from, what);
         }

@@ -213,6 +213,22 @@ fn scripts() -> Vec<(std::path::PathBuf, String)> {
     scripts
 }
 
+#[cfg(debug_assertions)]
+#[test]
+fn the_deliberate_bugs_of_restarts_expose_a_value_that_was_never_committed() {
+    use quorumkv_mutants::{Mutant, switch_for_this_thread};
+    let script = include_str!("restart.txt");
+    let bugs = [
+        (Mutant::CommittedEntryNotCompared, "1: answers t2: lost at 2"),
+        (Mutant::CommitOfOtherLogAdopted, "1: applies 2 of 1@1 k=lost"),
+    ];
+    for (bug, symptom) in bugs {
+        assert!(!script.contains(symptom), "{symptom}");
+        switch_for_this_thread(Some(bug));
+        assert!(play(script).contains(symptom), "{bug:?}");
+    }
+}
+
 #[test]
 fn scripts_play_as_written() {
     let scripts = scripts();
