@@ -69,6 +69,9 @@ impl<'a> Report<'a> {
         for survivor in self.survivors {
             let is_best = if std::ptr::eq(survivor, best) { "best" } else { "    " };
             let log = match &survivor.log_lost {
+                Some(why) if survivor.last != survivor.applied => {
+                    format!("log only to {}: {why}", survivor.last)
+                }
                 Some(why) => format!("its log cannot be used: {why}"),
                 None => format!("log to {}", survivor.last),
             };

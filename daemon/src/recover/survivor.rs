@@ -33,7 +33,7 @@ pub(super) struct Survivor {
     pub(super) last: EntryId,
     /// The highest epoch that the node has promised, or that its log contains.
     pub(super) promise: Epoch,
-    /// Why the log does not show what was committed after the state, if it does not.
+    /// Why the log does not show all that was committed after the state, if it does not.
     pub(super) log_lost: Option<String>,
     /// Whether the node has promised more than this directory says. Others may have acknowledged writes with
     /// its votes.
@@ -99,7 +99,7 @@ impl Survivor {
 
     fn read_log(&mut self) -> Result<(), RecoverError> {
         let failed = |reason: String| RecoverError::Log { path: self.path.clone(), reason };
-        let (reader, found) = match wal::Log::read_only(self._held.log()) {
+        let wal::Salvaged { reader, recovered: found, loss } = match wal::Log::salvage(self._held.log()) {
             Ok(Some(read)) => read,
             Ok(None) => {
                 self.log_lost = Some("it is missing".to_owned());
@@ -111,6 +111,7 @@ impl Survivor {
             }
             Err(error) => return Err(failed(error.to_string())),
         };
+        self.log_lost = loss.map(|loss| loss.to_string());
         self.promise = self.promise.max(found.promise.map_or(Epoch::ZERO, epoch));
         if reader.mark(self.applied.version.get()).map(entry_id) != Some(self.applied) {
             // The state is ahead of the log, or the log begins after the state.

@@ -31,8 +31,8 @@ pub enum RunError {
     Log(String),
     /// The log is damaged, and no other node could restore this one.
     #[error(
-        "the log cannot be opened: {0}. This node may be the only one of its cluster: keep the directory aside, and restore it \
-         from a copy that is whole"
+        "the log cannot be opened: {0}. This node may be the only one of its cluster: keep the directory, and restore a \
+         backup, or run `kvd recover` on what remains"
     )]
     OnlyCopy(String),
     /// A thread could not be started, or a signal handler not installed.

@@ -8,7 +8,9 @@ use quorumkv_mutants::mutant;
 
 use crate::disk::{Disk, IoError};
 use crate::files::{BLOCK, Blocks};
-use crate::format::{RecordContext, SEGMENT_HEADER, SegmentHeader, encode_record, record_size};
+use crate::format::{
+    RecordContext, SEAL, SEGMENT_HEADER, SegmentHeader, encode_record, encode_seal, record_size,
+};
 use crate::housekeeper::Housekeeper;
 use crate::index::Shared;
 use crate::record::{Change, Record};
@@ -19,7 +21,7 @@ use crate::segment::{Segment, install_spare};
 const MAX_RETAINED_BUFFER_BYTES: usize = 512 << 10;
 
 /// Where a recovered log ends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct End {
     /// Absolute position of the next record. Everything before it is durable.
     pub(crate) position: u64,
@@ -84,7 +86,7 @@ impl Appender {
     /// Adds a record to the next [`Appender::flush`].
     pub(crate) fn append(&mut self, record: &Record) -> Result<(), IoError> {
         let size = record_size(record.payload().len()) as u64;
-        if self.position + size > self.active.limit() {
+        if self.position + size + SEAL as u64 > self.active.limit() {
             self.roll(size)?;
         }
         let context = RecordContext { position: self.position, previous: self.previous, synced: self.synced };
@@ -169,7 +171,7 @@ impl Appender {
         self.flush()?;
         mutant!(FullSegmentNotSynced => (), else self.disk.sync(&*self.active.file, &self.active.path)?);
         let (mut spare, mut size) = (self.housekeeper.take_spare()?, self.segment_bytes);
-        let needed = SEGMENT_HEADER as u64 + record_bytes;
+        let needed = (SEGMENT_HEADER + SEAL) as u64 + record_bytes;
         if needed > size {
             size = needed.next_multiple_of(BLOCK as u64);
             spare = spare.enlarge(&self.disk, self.segment_bytes, size)?;
@@ -187,7 +189,9 @@ impl Appender {
             promise,
             last,
         };
-        self.active = Arc::new(install_spare(&self.disk, &self.directory, spare, &header)?);
+        let next = install_spare(&self.disk, &self.directory, spare, &header)?;
+        mutant!(SegmentNotSealed => (), else self.seal()?);
+        self.active = Arc::new(next);
         self.begun = Some(Vec::new());
         self.housekeeper.set_filled(0);
         self.housekeeper.prepare_next();
@@ -196,5 +200,18 @@ impl Appender {
         self.shared.write().push_segment(Arc::clone(&self.active), self.position);
         tracing::debug!(segment = header.sequence, %last, "started a segment");
         Ok(())
+    }
+
+    /// Seals the active segment, whose successor is durable under its name.
+    fn seal(&mut self) -> Result<(), IoError> {
+        // An earlier release left no room. A damaged segment may refuse the write, and is about to be trimmed.
+        let has_room = self.position + SEAL as u64 <= self.active.limit();
+        if !has_room || self.active.is_damaged.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.buffer.extend_from_slice(&encode_seal(self.shared.log, self.position, self.previous));
+        self.write(self.position - self.active.start)?;
+        self.buffer.clear();
+        self.disk.sync(&*self.active.file, &self.active.path)
     }
 }

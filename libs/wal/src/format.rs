@@ -45,6 +45,19 @@
 //! `synced` separates a torn tail from damage. Unsynced sectors reach the disk in any order, so a good record
 //! after a bad one proves nothing by itself; it proves damage if the bad one had been synced before it was
 //! written.
+//!
+//! # Seal, 16 bytes after the last record of a segment
+//!
+//! | Bytes | Field |
+//! |---|---|
+//! | 0..8 | magic, `followed` |
+//! | 8..12 | checksum of the record before it |
+//! | 12..16 | CRC32C of: log id, absolute position of the seal, bytes 0..12 |
+//!
+//! A seal proves that the next segment exists, so that a log which has lost its newest segments does not look
+//! like a shorter one. It is written after the name of that segment is durable, and before that segment gets
+//! a record. Its absence proves nothing: releases before 0.3.0 write none, and ignore it. Opening a log adds
+//! missing seals, where the segment and the disk have room.
 
 use std::ops::Range;
 
@@ -55,8 +68,10 @@ use crate::record::{Change, Epoch, Mark, Record};
 pub(crate) const SEGMENT_HEADER: usize = 4096;
 pub(crate) const RECORD_HEADER: usize = 48;
 pub(crate) const ALIGNMENT: usize = 8;
+pub(crate) const SEAL: usize = 16;
 
 const MAGIC: [u8; 8] = *b"quorumkv";
+const SEAL_MAGIC: [u8; 8] = *b"followed";
 const FORMAT: u32 = 2;
 /// The previous format. Its segments are zero after their records, and builds that know no later format
 /// require that.
@@ -270,6 +285,16 @@ pub(crate) fn decode_record(bytes: &[u8], log: LogId, position: u64) -> Option<F
         payload: RECORD_HEADER..RECORD_HEADER + length,
         size,
     })
+}
+
+/// The seal of a segment whose records end at `position`, with the checksum `previous`.
+pub(crate) fn encode_seal(log: LogId, position: u64, previous: u32) -> [u8; SEAL] {
+    let mut seal = [0; SEAL];
+    seal[..8].copy_from_slice(&SEAL_MAGIC);
+    seal[8..12].copy_from_slice(&previous.to_le_bytes());
+    let checksum = crc32c::crc32c_append(log.seed(position), &seal[..12]);
+    seal[12..].copy_from_slice(&checksum.to_le_bytes());
+    seal
 }
 
 /// The fields that bytes would have if they were a record.

@@ -60,7 +60,7 @@ pub use log::Log;
 pub use options::Options;
 pub use reader::{ReadError, Reader};
 pub use record::{Entry, Epoch, Mark, Record};
-pub use recover::{Damage, OpenError, Recovered};
+pub use recover::{Damage, OpenError, Recovered, Salvaged};
 pub use segment::{is_segment, is_spare};
 pub use space::{FreeSpace, is_out_of_space};
 pub use stepped::{StepError, SteppedLog};

@@ -11,7 +11,7 @@ use crate::housekeeper::Housekeeper;
 use crate::index::Shared;
 use crate::options::Options;
 use crate::reader::Reader;
-use crate::recover::{self, OpenError, Recovered};
+use crate::recover::{self, OpenError, Recovered, Salvaged};
 use crate::stepped::SteppedLog;
 use crate::writer::{DurableGroup, Writer};
 
@@ -54,8 +54,16 @@ impl Log {
     /// # Errors
     /// See [`OpenError`].
     pub fn read_only(directory: impl Into<PathBuf>) -> Result<Option<(Reader, Recovered)>, OpenError> {
-        let read = recover::read_only(&directory.into())?;
-        Ok(read.map(|(shared, recovered)| (Reader::new(Arc::new(shared)), recovered)))
+        let whole = |Salvaged { reader, recovered, loss }| loss.map_or(Ok((reader, recovered)), Err);
+        Log::salvage(directory)?.map(whole).transpose()
+    }
+
+    /// As [`Log::read_only`], but a log that has lost its newest segments is read as far as it goes.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn salvage(directory: impl Into<PathBuf>) -> Result<Option<Salvaged>, OpenError> {
+        recover::salvage(&directory.into())
     }
 
     /// Frees the space of the spare segments in `directory`, whose log must not be open. [`Log::open`] does

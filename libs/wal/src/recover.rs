@@ -10,12 +10,15 @@ use crate::append::End;
 use crate::disk::{Disk, IoError};
 use crate::files::LogFile;
 use crate::format::{
-    ALIGNMENT, BadHeader, Claim, LogId, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader, claim, decode_record,
+    ALIGNMENT, BadHeader, Claim, LogId, RECORD_HEADER, SEAL, SEGMENT_HEADER, SegmentHeader, claim,
+    decode_record, encode_seal,
 };
 use crate::index::{Index, Shared};
 use crate::read_only::ReadOnlyFiles;
+use crate::reader::Reader;
 use crate::record::{Epoch, Mark};
 use crate::segment::{Segment, install_spare, parse_name, prepare_spare, remove_spares, segment_path};
+use crate::space::is_out_of_space;
 use crate::tail::{InvalidRecord, Tail};
 
 /// Limits the search for records after the end of a log. For each power of two in length, checksums cover at
@@ -36,6 +39,17 @@ pub struct Recovered {
     pub last: Mark,
     /// The epochs of the retained entries, ascending, each with its first retained version.
     pub epochs: Vec<(Epoch, u64)>,
+}
+
+/// What remains of a log.
+#[derive(Debug)]
+pub struct Salvaged {
+    /// Reads its entries.
+    pub reader: Reader,
+    /// The content of its segments.
+    pub recovered: Recovered,
+    /// The loss of later segments, if there were any.
+    pub loss: Option<OpenError>,
 }
 
 /// How a log is damaged.
@@ -88,7 +102,7 @@ pub enum OpenError {
         /// The version that the caller knows to have been durable.
         known_durable: NonZeroU64,
     },
-    /// A segment between others is missing.
+    /// A segment is missing between others, or after a sealed one.
     #[error("segment {} is missing", segment.display())]
     Missing {
         /// The file that should exist.
@@ -168,7 +182,8 @@ pub(crate) fn open(
         }
         return create(disk, directory, segment_bytes);
     };
-    let ReplayResult { index, log, end, rest } = replayed;
+    let ReplayResult { index, log, end, rest, missing_seals, is_sealed } = replayed;
+    refuse_if_sealed(directory, &index, is_sealed)?;
     let active = Arc::clone(index.active());
     let last = index.tail.last.version;
     if last < known_durable {
@@ -185,18 +200,20 @@ pub(crate) fn open(
     clear(disk, &active, end.position - active.start, rest)?;
     // An earlier process may have ended before the name of the last segment was durable.
     disk.sync_directory(directory)?;
+    mutant!(SegmentNotSealed => (), else missing_seals.iter().try_for_each(|seal| seal.write(disk))?);
     let recovered = recovered(&index.tail);
     Ok(OpenLog { shared: Shared::new(log, index), end, recovered })
 }
 
-/// Reads a log without changing it; `None` if there is none.
-pub(crate) fn read_only(directory: &Path) -> Result<Option<(Shared, Recovered)>, OpenError> {
+/// See [`crate::Log::salvage`].
+pub(crate) fn salvage(directory: &Path) -> Result<Option<Salvaged>, OpenError> {
     let disk = Disk::new(Some(Arc::new(ReadOnlyFiles)), None);
-    let Some(ReplayResult { index, log, .. }) = replay(&disk, directory)? else {
+    let Some(ReplayResult { index, log, is_sealed, .. }) = replay(&disk, directory)? else {
         return Ok(None);
     };
+    let loss = refuse_if_sealed(directory, &index, is_sealed).err();
     let recovered = recovered(&index.tail);
-    Ok(Some((Shared::new(log, index), recovered)))
+    Ok(Some(Salvaged { reader: Reader::new(Arc::new(Shared::new(log, index))), recovered, loss }))
 }
 
 /// The content of the segments of a directory.
@@ -206,6 +223,32 @@ struct ReplayResult {
     end: End,
     /// The number of bytes after the end up to the last one that is not zero.
     rest: usize,
+    missing_seals: Vec<MissingSeal>,
+    /// Whether the last segment is sealed, so that its successor is lost.
+    is_sealed: bool,
+}
+
+fn refuse_if_sealed(directory: &Path, index: &Index, is_sealed: bool) -> Result<(), OpenError> {
+    let missing = || OpenError::Missing { segment: segment_path(directory, index.active().sequence + 1) };
+    if is_sealed { Err(missing()) } else { Ok(()) }
+}
+
+/// A seal that a segment before the last one lacks, after a crash during a roll or an upgrade.
+struct MissingSeal {
+    segment: Arc<Segment>,
+    offset: u64,
+    bytes: [u8; SEAL],
+}
+
+impl MissingSeal {
+    fn write(&self, disk: &Disk) -> Result<(), IoError> {
+        let Segment { file, path, .. } = &*self.segment;
+        match disk.write(&**file, path, &self.bytes, self.offset).and_then(|()| disk.sync(&**file, path)) {
+            // A full copy-on-write file system must not prevent the start that frees its space.
+            Err(error) if is_out_of_space(&error.source) => Ok(()),
+            result => result,
+        }
+    }
 }
 
 /// Replays the segments of a directory; `None` if there are none.
@@ -215,9 +258,9 @@ fn replay(disk: &Disk, directory: &Path) -> Result<Option<ReplayResult>, OpenErr
     for sequence in sequences.clone() {
         replay.segment(disk, &segment_path(directory, sequence), sequence, sequence == *sequences.end())?;
     }
-    let Replay { index, log, end, rest } = replay;
+    let Replay { index, log, end, rest, missing_seals, is_sealed } = replay;
     let (index, log) = index.zip(log).expect("a segment was replayed");
-    Ok(Some(ReplayResult { index, log, end, rest }))
+    Ok(Some(ReplayResult { index, log, end, rest, missing_seals, is_sealed }))
 }
 
 fn recovered(tail: &Tail) -> Recovered {
@@ -292,17 +335,14 @@ fn clear(disk: &Disk, segment: &Segment, offset: u64, rest: usize) -> Result<(),
 }
 
 /// The state of a replay of the segments, oldest first.
+#[derive(Default)]
 struct Replay {
     index: Option<Index>,
     log: Option<LogId>,
     end: End,
     rest: usize,
-}
-
-impl Default for Replay {
-    fn default() -> Replay {
-        Replay { index: None, log: None, end: End { position: 0, previous: 0 }, rest: 0 }
-    }
+    missing_seals: Vec<MissingSeal>,
+    is_sealed: bool,
 }
 
 impl Replay {
@@ -316,13 +356,20 @@ impl Replay {
         }
         self.check_transition(path, &header)?;
         let SegmentHeader { start, previous, promise, last, .. } = header;
-        let segment = Segment::new(&header, path.to_owned(), file);
+        let segment = Arc::new(Segment::new(&header, path.to_owned(), file));
         let index = self.index.get_or_insert_with(|| Index::new(Tail::starting_at(promise, last)));
         self.end = End { position: start + SEGMENT_HEADER as u64, previous };
-        index.push_segment(Arc::new(segment), self.end.position);
+        index.push_segment(Arc::clone(&segment), self.end.position);
         self.records(path, &header, &bytes)?;
+        let offset = self.end.position - start;
+        let rest = &bytes[usize::try_from(offset).expect("within the segment")..];
+        let seal = encode_seal(header.log, self.end.position, self.end.previous);
+        self.is_sealed = rest.starts_with(&seal);
+        if !is_last && !self.is_sealed && rest.len() >= SEAL {
+            self.missing_seals.push(MissingSeal { segment, offset, bytes: seal });
+        }
         // For every segment but the last, the header of the next one says where it ends.
-        if is_last { self.check_end(path, &header, &bytes) } else { Ok(()) }
+        if is_last { self.check_end(path, &header, rest) } else { Ok(()) }
     }
 
     /// The segment must begin where the previous one ended. If that one lost records at its end, this check
@@ -367,10 +414,9 @@ impl Replay {
 
     /// The log may end here if no later record proves that this position was durable. Any bytes after it are
     /// the remains of a write that never became durable, or of a recycled segment.
-    fn check_end(&mut self, path: &Path, header: &SegmentHeader, bytes: &[u8]) -> Result<(), OpenError> {
+    fn check_end(&mut self, path: &Path, header: &SegmentHeader, rest: &[u8]) -> Result<(), OpenError> {
         let position = self.end.position;
         let offset = position - header.start;
-        let rest = &bytes[usize::try_from(offset).expect("within the segment")..];
         match mutant!(DamageTakenForTorn => None, else find_witness(rest, header.log, position)) {
             Some(witness) => Err(damaged(path, offset, Damage::Record { witness })),
             None => {

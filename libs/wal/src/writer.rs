@@ -235,7 +235,7 @@ fn run<T>(
     }
 }
 
-/// Makes batches durable with one write and one sync (and one more of each for a segment roll).
+/// Makes batches durable with one write and one sync (and a few more for a segment roll).
 fn commit<T>(appender: &mut Appender, batches: Vec<Batch<T>>) -> Result<DurableGroup<T>, IoError> {
     let started = Instant::now();
     let records = batches.iter().map(|batch| batch.records.len()).sum();

@@ -101,6 +101,18 @@ impl SimDisk {
         }
     }
 
+    /// Deletes the newest of several segments. Returns whether there were several.
+    pub(crate) fn lose_newest_segment(&self) -> bool {
+        let mut directory = self.0.lock();
+        let mut newest_first = directory.names.keys().rev().filter(|name| quorumkv_wal::is_segment(name));
+        let (Some(newest), Some(_)) = (newest_first.next().cloned(), newest_first.next()) else {
+            return false;
+        };
+        directory.names.remove(&newest);
+        directory.durable_names.remove(&newest);
+        true
+    }
+
     /// Corrupts durable data in the first `end` bytes of the last segment, or in the records of an earlier
     /// one: a bit flip, a zeroed sector or a misdirected write. Returns whether any byte changed.
     pub(crate) fn damage(&self, rng: &mut Rng, end: u64) -> bool {

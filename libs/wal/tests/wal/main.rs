@@ -5,4 +5,5 @@ mod faults;
 mod log;
 mod model;
 mod recovery;
+mod seals;
 mod verify;

@@ -256,9 +256,8 @@ fn a_sealed_segment_misses_nothing() {
     let directory = several_segments();
     let segments = segments(directory.path());
     let (path, original) = segments.iter().nth(1).unwrap();
-    let used = original.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-    let record = 320;
-    let last_record = used.next_multiple_of(8) - record;
+    let used = quorumkv_wal::records_end(original).unwrap();
+    let last_record = used - 320;
     // Its last record zeroed, cut in the middle, flipped.
     let tampered: [fn(&mut [u8], usize); 3] = [
         |bytes, last_record| bytes[last_record..].fill(0),
@@ -279,7 +278,7 @@ fn a_sealed_segment_misses_nothing() {
     }
     // The bytes after its end do not matter.
     let mut bytes = original.clone();
-    bytes[used.next_multiple_of(8)..].fill(1);
+    bytes[used..].fill(1);
     fs::write(path, bytes).unwrap();
     assert_eq!(entries_in(directory.path()).len(), 120);
 }
@@ -323,10 +322,12 @@ fn missing_foreign_misplaced_and_missized_segments_are_named() {
     fs::remove_dir(paths[2]).unwrap();
     restore(2);
 
-    // Without its last segment, the log is only shorter. Only knowledge from elsewhere shows the loss.
-    fs::remove_file(paths[3]).unwrap();
-    let result = Log::open(directory.path(), small(), 120);
-    assert!(matches!(result, Err(OpenError::Damaged { reason: Damage::TooShort { .. }, .. })));
+    for newest in paths[1..].iter().rev() {
+        fs::remove_file(newest).unwrap();
+        assert!(matches!(open(), Err(OpenError::Missing { segment }) if &segment == *newest));
+        let read = Log::read_only(directory.path());
+        assert!(matches!(read, Err(OpenError::Missing { segment }) if &segment == *newest));
+    }
 }
 
 #[test]

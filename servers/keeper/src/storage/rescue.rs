@@ -155,13 +155,13 @@ fn read_holdings(directory: &DataDirectory, identity: &Identity) -> Result<Holdi
     let (found, _) = load_newest(&directory.snapshots(), &mut snapshots)?;
     let first = identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, Ensemble::configuration);
     let mut holdings = Holdings::new(found.unwrap_or_else(|| State::first(first)), &[]);
-    let log = wal::Log::read_only(directory.log())?;
-    let has_lost_log = log.is_none();
-    if let Some((reader, log)) = log {
-        // A log that ends in an earlier epoch than the snapshot was replaced by it.
-        while holdings.state().applied.version.get() < log.last.version
-            && holdings.state().applied < entry_id(log.last)
-        {
+    let log = wal::Log::salvage(directory.log())?;
+    let has_lost_log = log.as_ref().is_none_or(|log| log.loss.is_some());
+    if let Some(wal::Salvaged { reader, recovered: log, .. }) = log {
+        // The snapshot is committed, so a log that differs from it continues with entries that never were.
+        let applied = holdings.state().applied;
+        let is_replaced = reader.mark(applied.version.get()).is_some_and(|mark| entry_id(mark) != applied);
+        while !is_replaced && holdings.state().applied.version.get() < log.last.version {
             let entries = read_entries(&reader, holdings.state().applied.version.next(), REPLAY_BYTES);
             for entry in entries.map_err(|error| OpenError::Rescue(error.to_string()))? {
                 holdings.append(&entry);

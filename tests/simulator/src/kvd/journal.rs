@@ -123,6 +123,11 @@ impl Journal {
         let end = self.witnessed;
         self.disk.damage(rng, end)
     }
+
+    /// Deletes a file of the log of a stopped node. Returns whether there was one to delete.
+    pub(crate) fn lose_newest_segment(&self) -> bool {
+        self.disk.lose_newest_segment()
+    }
 }
 
 fn record(record: &LogRecord) -> wal::Record {

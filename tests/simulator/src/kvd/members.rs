@@ -244,7 +244,8 @@ impl World {
         self.crash(id);
         let mut rng = self.rng.fork();
         let node = self.node(id);
-        if !node.journal.damage(&mut rng) {
+        let loses_segment = rng.clone().u8(0..3) == 0 && node.journal.lose_newest_segment();
+        if !loses_segment && !node.journal.damage(&mut rng) {
             return self.start(id);
         }
         match node.journal.open() {

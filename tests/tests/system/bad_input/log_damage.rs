@@ -7,6 +7,8 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::zookeeper::ZooKeeper;
 
+use crate::scenarios::restore::segments;
+
 const KEYS: usize = 40;
 
 /// A log of one file, as it was written.
@@ -140,4 +142,31 @@ async fn a_torn_tail_loses_no_acknowledged_write() -> Result<()> {
     cluster.start_node(0)?;
     holds_everything(&cluster).await?;
     Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_refuses_a_log_without_its_newest_segment_and_recovers_the_rest() -> Result<()> {
+    let builder = Cluster::builder().nodes(1).arg("--log-segment-kib=16384");
+    let cluster = builder.start_with_zookeeper().await?;
+    let (client, from) = (cluster.client(), cluster.data_dir(0));
+    let mut versions = Vec::new();
+    while segments(from)?.1 == 1 {
+        versions.push(client.put("key", vec![b'v'; 512 << 10]).await?.version);
+    }
+    cluster.kill(0)?;
+    ensure!(segments(from)? == (1, 2));
+    fs::remove_file(from.join("log/0000000000000002.wal"))?;
+    cluster.start_node(0)?;
+    ensure!(cluster.wait_ended(0).await?.code() == Some(1));
+    ensure!(cluster.log(0)?.contains("0000000000000002.wal is missing"), "{}", cluster.log(0)?);
+
+    let (from, to) = (from.display().to_string(), from.with_extension("new").display().to_string());
+    let recover =
+        ["recover", "-o", "json", "--dry-run", &from, "--to", &to, "--address", cluster.endpoint(0)];
+    let output = cluster.kvctl(&recover).await?;
+    ensure!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let kept: u64 = report["may_be_lost_after"].as_str().context("no loss is reported")?.parse()?;
+    ensure!(kept >= versions[versions.len() - 2].get(), "the first segment was not used: {report}");
+    Ok(())
 }

@@ -12,7 +12,7 @@ mod leases;
 mod ranges;
 mod read_conflict;
 mod rejections;
-mod restore;
+pub(crate) mod restore;
 mod restore_backup;
 mod stale_read;
 mod stalled_replica;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io};
 
-use super::{open, small};
+use quorumkv_protocol::{Epoch, NodeId};
+
+use super::{open, refused, small};
 use crate::core::ensemble::Provenance;
 use crate::core::tree::Tree;
 use crate::core::txn::{Change, Txn};
@@ -121,6 +123,39 @@ fn a_source_without_its_log_is_rescued_only_if_the_operator_accepts_the_loss() {
     assert!(Directory::rescue(&old, &new, &small(), 1).expect("rescued"));
     let tree = open(&new).state.tree;
     assert!(tree.get("/node-50").is_some() && tree.get("/node-51").is_none());
+}
+
+#[test]
+fn a_source_without_its_newest_segment_is_rescued_up_to_that_loss() {
+    let top = tempfile::tempdir().expect("a directory");
+    let [old, new] = ["old", "new"].map(|name| top.path().join(name));
+    let mut server = open(&old);
+    server.write_to(60);
+    server.storage.close();
+    fs::remove_file(old.join("log/0000000000000002.wal")).expect("removed");
+    assert!(refused(&old).to_string().contains("0000000000000002.wal is missing"));
+    assert!(refusal(&old, &new).contains("has lost its log after zxid"));
+    fs::write(old.join("incomplete"), "").expect("written");
+    assert!(Directory::rescue(&old, &new, &small(), 1).expect("rescued"));
+    let tree = open(&new).state.tree;
+    assert!(tree.get("/node-30").is_some() && tree.get("/node-60").is_none());
+}
+
+#[test]
+fn a_log_that_conflicts_with_the_snapshot_is_not_replayed_whatever_its_epoch() {
+    // The log has the epoch 1@9.
+    for (counter, node) in [(1, 8), (2, 9)] {
+        let top = tempfile::tempdir().expect("a directory");
+        let [old, new] = ["old", "new"].map(|name| top.path().join(name));
+        let mut server = open(&old);
+        server.write_to(10);
+        server.state.applied.epoch = Epoch::new(counter, NodeId::new(node));
+        server.snapshot();
+        server.write_to(20);
+        server.storage.close();
+        assert!(Directory::rescue(&old, &new, &small(), 1).expect("rescued"));
+        assert_eq!(open(&new).state.tree.last_zxid(), 10);
+    }
 }
 
 #[test]
