@@ -154,7 +154,8 @@ fn a_log_that_conflicts_with_the_snapshot_is_not_replayed_whatever_its_epoch() {
         server.write_to(20);
         server.storage.close();
         assert!(Directory::rescue(&old, &new, &small(), 1).expect("rescued"));
-        assert_eq!(open(&new).state.tree.last_zxid(), 10);
+        let tree = open(&new).state.tree;
+        assert!(tree.get("/node-10").is_some() && tree.get("/node-11").is_none());
     }
 }
 
