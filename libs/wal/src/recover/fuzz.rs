@@ -9,8 +9,10 @@ use std::sync::Arc;
 use quorumkv_fuzzing::{Case, fuzz};
 
 use super::{OpenError, OpenLog, Recovered};
+use crate::format::{SEGMENT_HEADER, SegmentHeader, encode_seal};
 use crate::reader::Reader;
 use crate::record::Record;
+use crate::verify::records_end;
 use disk::{Disk, open};
 use image::{Image, SEGMENT};
 
@@ -42,6 +44,18 @@ fn somewhere(script: &mut Script<'_>, image: &Image) -> (usize, usize) {
     let length = image.bytes(written).len();
     let position = usize::try_from(written.position).expect("small") + script.below(length);
     (position / SEGMENT, position % SEGMENT)
+}
+
+/// The image with a seal in each segment but the last.
+fn sealed(mut image: Image) -> Image {
+    for at in 1..image.segments.len() {
+        let next = SegmentHeader::decode(&image.segments[at][..SEGMENT_HEADER]).expect("a good header");
+        let bytes = &mut image.segments[at - 1];
+        let end = records_end(bytes).expect("a good header");
+        let seal = encode_seal(image.log, ((at - 1) * SEGMENT + end) as u64, next.previous);
+        bytes[end..][..seal.len()].copy_from_slice(&seal);
+    }
+    image
 }
 
 /// One disk fault or operator error.
@@ -171,7 +185,7 @@ fn check(images: [&Image; 2], segments: &[(u64, Vec<u8>)], with_readers: bool) -
 /// case which faults.
 #[test]
 fn damaged_log() {
-    let (image, other) = (Image::new(1, 3), Image::new(2, 3));
+    let (image, other) = (sealed(Image::new(1, 3)), Image::new(2, 3));
     let sample = |what: u8| vec![what, 1, 5, 0, 9, 0, 1, 40, 0, 12, 0, what, 0, 1, 0, 33, 1, 30, 0, 4, 1];
     fuzz!((0..16).map(sample).collect(), move |case: &mut Case| {
         let mut segments = image.numbered();
@@ -187,6 +201,8 @@ fn damaged_log() {
         let is_gap = segments.windows(2).any(|pair| pair[1].0 != pair[0].0 + 1);
         let result = check([&image, &other], &segments, case.flavour < 16);
         assert!(result.is_err() || !is_gap, "a segment is missing");
+        let ends_with_a_seal = segments.last().is_some_and(|(_, last)| image.segments[..2].contains(last));
+        assert!(result.is_err() || !ends_with_a_seal, "the newest segment is missing");
     });
 }
 
