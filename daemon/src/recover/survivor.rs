@@ -120,7 +120,7 @@ impl Survivor {
                 self.log_lost = Some(format!("it begins after entry {base}, and the state ends before"));
             } else if self.state.configuration().is_quorum(|voter| voter == self.node) {
                 // A sole voter applies only what is durable in its own log.
-                self.log_lost = Some(format!("it lacks entry {}, which the state has", self.applied));
+                self.log_lost.get_or_insert(format!("it lacks entry {}, which the state has", self.applied));
             }
             return Ok(());
         }

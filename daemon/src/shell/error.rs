@@ -31,8 +31,8 @@ pub enum RunError {
     Log(String),
     /// The log is damaged, and no other node could restore this one.
     #[error(
-        "the log cannot be opened: {0}. This node may be the only one of its cluster: keep the directory, and restore a \
-         backup, or run `kvd recover` on what remains"
+        "the log cannot be opened: {0}. This node may be the only one of its cluster: if files were moved, put them \
+         back. Otherwise keep the directory, and restore a backup or run `kvd recover` on it"
     )]
     OnlyCopy(String),
     /// A thread could not be started, or a signal handler not installed.
