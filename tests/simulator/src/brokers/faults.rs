@@ -47,7 +47,7 @@ impl World {
     }
 
     /// A broker with an empty disk.
-    fn new_broker(&mut self, number: u8) {
+    pub(super) fn new_broker(&mut self, number: u8) {
         let node = identity(number, u64::try_from(self.servers.len()).expect("there are few"));
         self.note(|| format!("{node} is new: broker {number}"));
         self.machines.insert(number, node);

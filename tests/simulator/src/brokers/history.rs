@@ -60,6 +60,8 @@ pub(super) struct History {
     /// The last sequence number of each idempotent producer.
     numbers: BTreeMap<i64, i32>,
     pub(super) members: Configuration,
+    /// The members of all committed configurations.
+    pub(super) admitted: BTreeSet<NodeId>,
     /// The end offset of the acknowledged records, by partition.
     pub(super) acknowledged: BTreeMap<i32, i64>,
     /// For each record, by partition.
@@ -93,6 +95,7 @@ impl History {
             member_offsets: BTreeSet::new(),
             settings: BTreeMap::new(),
             fewest_voters: members.voters.len(),
+            admitted: members.members().map(|member| member.node).collect(),
             members,
             acknowledged: BTreeMap::new(),
         }
@@ -114,6 +117,7 @@ impl History {
         match &*entry.body {
             Body::Configure(change) => {
                 self.members = change.configuration.clone();
+                self.admitted.extend(self.members.members().map(|member| member.node));
                 self.fewest_voters = self.fewest_voters.min(self.members.voters.len());
             }
             Body::Write(Change::Append(parts)) => {

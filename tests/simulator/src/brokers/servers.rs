@@ -22,7 +22,7 @@ use quorumkv_replica as replica;
 use super::clients::Call;
 use super::history::{Records, append};
 use super::members::GROUP;
-use super::world::{Event, World};
+use super::world::{Event, World, number};
 use crate::cluster::{Cluster, ClusterEvent, Storage};
 use crate::network::Network;
 use crate::requests::Requests;
@@ -149,7 +149,7 @@ impl World {
     fn report_brokers(&mut self, id: NodeId) {
         let Some(process) = &self.servers[&id].process else { return };
         let numbers = || self.registered().map(|(number, _)| number);
-        let leader = process.driver.leader().map(|leader| i32::from(super::world::number(leader)));
+        let leader = process.driver.leader().map(|leader| i32::from(number(leader)));
         if process.reported.1 != leader || !numbers().eq(process.reported.0.iter().copied()) {
             let (reported, brokers) = (numbers().collect(), numbers().map(broker).collect());
             self.server(id).process.as_mut().expect("it runs").reported = (reported, leader);
@@ -308,6 +308,10 @@ impl Cluster for World {
     }
 
     fn on_removed(&mut self, id: NodeId) {
-        panic!("{id} was removed without a request");
+        assert!(!self.history.admitted.contains(&id), "{id} was removed without a request");
+        // Its addition was dropped, which a later change makes look like a removal (docs/design/membership.md).
+        // The operator follows the advice of the error.
+        self.crash(id);
+        self.new_broker(number(id));
     }
 }
