@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorumkv_keeper::core::ConnectionId;
 use quorumkv_protocol::NodeId;
 
+use super::members::number;
 use super::world::{Event, World};
 use crate::cluster::Cluster;
 
@@ -106,8 +107,10 @@ impl World {
         if !std::mem::replace(&mut connection.is_closed, true) {
             let ClientConnection { client, server, is_excused, .. } = *connection;
             let is_left = self.lives(server, connection_incarnation) && !self.clients[client].ends();
+            // A server that is no longer wanted may run for a while outside the ensemble.
+            let is_wanted = self.operator.target.contains(&number(server));
             assert!(
-                !(self.sole_victim.is_some() && is_left) || is_excused,
+                !(self.sole_victim.is_some() && is_left && is_wanted) || is_excused,
                 "{server} closes the connection of client {client} though only the leader died"
             );
             self.client_loses(client, name);
