@@ -179,8 +179,8 @@ impl World {
             self.run_until(self.now + RECOVERY / 10);
         }
         let settled = self.now;
-        // Two servers need each other.
-        if self.ids().len() > 2 {
+        // Two voters need each other, even if an unwanted server still runs.
+        if self.operator.target.len() > 2 {
             let leader = self.leader().expect("without faults there is a leader");
             self.sole_victim = Some(leader);
             self.kill_for_a_while(leader);
