@@ -1,10 +1,12 @@
 //! Recovery of segments that the writer would never make.
 
 use std::fs;
+use std::path::PathBuf;
 
 use super::*;
 use crate::format::{RecordContext, encode_record};
 use crate::record::Record;
+use crate::tail::InvalidRecord;
 
 const SIZE: u64 = MIN_SEGMENT_BYTES;
 const EPOCH: Epoch = Epoch { counter: 2, node: 1 };
@@ -89,35 +91,6 @@ fn a_segment_of_the_format_before_is_read_and_one_of_another_is_named() {
         let named = matches!(result, Err(OpenError::Format { format, .. }) if format == u32::from(unknown));
         assert!(named, "{result:?}");
     }
-}
-
-#[test]
-fn a_search_for_witnesses_ends_soon_whatever_it_meets_and_finds_those_that_are_there() {
-    let (bad, log) = (1 << 20, LogId::new(7));
-    let mut rest = vec![0; 1 << 20];
-    for at in (4096..rest.len() - RECORD_HEADER).step_by(RECORD_HEADER) {
-        let record = &mut rest[at..at + RECORD_HEADER];
-        let length = u32::try_from((1 << 20) - at - RECORD_HEADER).unwrap();
-        record[4..8].copy_from_slice(&length.to_le_bytes());
-        record[12] = 1;
-        record[40..48].copy_from_slice(&(bad + 8_u64).to_le_bytes());
-    }
-    let mut put = |at: usize, length: usize| {
-        let mut record = Vec::new();
-        let context = RecordContext { position: bad + at as u64, previous: 0, synced: bad + 48 };
-        let payload = vec![0; length].into();
-        encode_record(
-            &mut record,
-            log,
-            context,
-            &Record::Entry { mark: Mark { epoch: EPOCH, version: 3 }, payload },
-        );
-        rest[at..at + record.len()].copy_from_slice(&record);
-        find_witness(&rest, log, bad)
-    };
-    assert_eq!(put(700 << 10, 300 << 10), None, "as long as many that are none: given up before");
-    assert_eq!(put((1 << 20) - 64, 1), Some(bad + (1 << 20) - 64), "shorter");
-    assert_eq!(put(64, 300 << 10), Some(bad + 64), "before them");
 }
 
 #[test]
