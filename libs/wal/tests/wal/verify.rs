@@ -1,10 +1,12 @@
 //! Damage is located before the data is needed.
 
 use std::fs::OpenOptions;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
-use quorumkv_wal::{DamagedSegment, Record, VerifyError, records_end};
+use quorumkv_wal::{DamagedSegment, FaultHook, Operation, Options, Record, VerifyError, records_end};
 
 use crate::common::{HEADER, Running, entry, epoch, open, segments, sized_entry, small};
 
@@ -95,5 +97,28 @@ fn a_roll_and_a_trim_remove_a_damaged_segment() {
     assert_eq!(running.reader.highest_upto(damaged.sequence), 61);
     running.writer.trim(62);
     assert_eq!(running.reader.first_segment(), damaged.sequence + 1);
+    assert_eq!(damage(&running), None);
+}
+
+#[test]
+fn a_roll_does_not_seal_a_damaged_segment_that_refuses_writes() {
+    let directory = tempfile::tempdir().unwrap();
+    let broken = Arc::new(OnceLock::new());
+    let refused = Arc::clone(&broken);
+    let faults: FaultHook = Arc::new(move |operation, path| {
+        let is_refused = operation == Operation::Write && refused.get() == Some(&path.to_owned());
+        if is_refused { Err(io::Error::other("a bad sector")) } else { Ok(()) }
+    });
+    let (mut running, _) = open(directory.path(), Options { faults: Some(faults), ..small() });
+    running.append(vec![sized_entry(1, 1, 300)]);
+    let (active, _) = segments(directory.path()).pop_last().unwrap();
+    flip(&active, HEADER as u64 + 100);
+    assert!(damage(&running).expect("it is damaged").is_active);
+    broken.set(active).unwrap();
+
+    running.writer.roll();
+    running.append(Vec::new());
+    running.append(vec![entry(1, 2)]);
+    running.writer.trim(2);
     assert_eq!(damage(&running), None);
 }
