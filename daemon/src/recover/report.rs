@@ -127,14 +127,16 @@ impl<'a> Report<'a> {
     fn lost(&self) -> String {
         let latest = self.latest();
         let (voters, present, quorum) = (latest.voters.len(), self.present(latest), latest.quorum());
-        let missing = voters - present;
+        let missing = match voters - present {
+            0 => "none is missing".to_owned(),
+            1 => "1 is missing or incomplete".to_owned(),
+            missing => format!("{missing} are missing or incomplete"),
+        };
         if self.loses_nothing() {
-            format!(
-                "nothing that was acknowledged: that took {quorum} of {voters} nodes, and only {missing} are missing"
-            )
+            format!("nothing that was acknowledged: that took {quorum} of {voters} nodes, and {missing}")
         } else {
             format!(
-                "every version after {}: a write was acknowledged when {quorum} of {voters} nodes had it, and {missing} are missing",
+                "every version after {}: a write was acknowledged when {quorum} of {voters} nodes had it, and {missing}",
                 self.best.last.version
             )
         }
