@@ -153,8 +153,8 @@ pub enum OpenError {
 
 /// The advice if a part of the log is lost. A member that starts from a copy would forget its votes.
 const RESTORE: &str = "; nothing was changed. Start a member of an ensemble with an empty directory, while a quorum of \
-    the others runs. Only for a standalone server, restore the data directory from a complete copy \
-    (docs/keeperd/recovery.md#damage)";
+    the others runs. Only for a standalone server, restore the data directory from a complete copy, or keep the rest \
+    with --rescue (docs/keeperd/recovery.md#damage)";
 
 /// An error with its sources in one line.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {
