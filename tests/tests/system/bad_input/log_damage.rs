@@ -155,7 +155,8 @@ async fn a_sole_voter_refuses_a_log_without_its_newest_segment_and_recovers_the_
     }
     cluster.kill(0)?;
     ensure!(segments(from)? == (1, 2));
-    fs::remove_file(from.join("log/0000000000000002.wal"))?;
+    let (newest, elsewhere) = (from.join("log/0000000000000002.wal"), from.with_extension("wal"));
+    fs::rename(&newest, &elsewhere)?;
     cluster.start_node(0)?;
     ensure!(cluster.wait_ended(0).await?.code() == Some(1));
     ensure!(cluster.log(0)?.contains("0000000000000002.wal is missing"), "{}", cluster.log(0)?);
@@ -168,5 +169,11 @@ async fn a_sole_voter_refuses_a_log_without_its_newest_segment_and_recovers_the_
     let report: serde_json::Value = serde_json::from_slice(&output.stdout)?;
     let kept: u64 = report["may_be_lost_after"].as_str().context("no loss is reported")?.parse()?;
     ensure!(kept >= versions[versions.len() - 2].get(), "the first segment was not used: {report}");
-    Ok(())
+
+    fs::rename(elsewhere, newest)?;
+    cluster.start_node(0)?;
+    cluster.wait_ready().await?;
+    let version = client.get("key").await?.value.context("the key is lost")?.version;
+    ensure!(Some(&version) == versions.last());
+    Ok(cluster.end().await?)
 }
