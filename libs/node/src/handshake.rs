@@ -275,7 +275,10 @@ impl Handshake {
         if self.local.cluster.is_none() {
             Err(self.refuse(ErrorCode::NotReady, "this node does not belong to a cluster yet").await)
         } else if node == self.local.node {
-            let message = format!("node {node} is this node itself: is its data directory a copy?");
+            let message = format!(
+                "node {node} is this node itself: it has dialled a former member at its own address, or its data \
+                 directory is a copy"
+            );
             Err(self.refuse(ErrorCode::NotPermitted, &message).await)
         } else {
             Ok(self)
