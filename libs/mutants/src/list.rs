@@ -302,6 +302,8 @@ mutants! {
     ResumesInThePast,
     /// A server accepts writes over a client's earlier connection while it resumes the session on a new one.
     AbandonedConnectionWrites,
+    /// A client gets a new session although the leader has refused its id as taken.
+    TakenSessionGranted,
     /// A client is told of the expiry of its session before that is committed.
     ExpiryReportedEarly,
     /// Requests to the last leader are not sent again.

@@ -326,6 +326,14 @@ impl Connection {
         }
     }
 
+    /// Whether the leader may still refuse the session. The id of a new one may be that of another client, which
+    /// this server does not know yet, so no request must be submitted under it.
+    pub(super) fn awaits_session(&self) -> bool {
+        let first = self.queue.front().map(|queued| &queued.item);
+        matches!(self.phase, Phase::Resuming(_))
+            || matches!(first, Some(Item::Submitted { operation: LeaderOp::CreateSession(_), .. }))
+    }
+
     pub(super) const fn is_closing(&self) -> bool {
         matches!(self.phase, Phase::Closing)
     }

@@ -286,14 +286,14 @@ impl Keeper {
     }
 
     /// Whether reading from a connection should pause: it has too many outstanding requests or too much
-    /// output since the last flush, or its session is still being resumed, or its login is being decided.
+    /// output since the last flush, or it still waits for its session, or its login is being decided.
     #[must_use]
     pub fn is_busy(&self, connection: ConnectionId) -> bool {
         self.connections.get(&connection).is_some_and(|connection| {
             connection.queue.len() >= self.settings.outstanding
                 || connection.queued_bytes >= OUT_BYTES
                 || connection.is_full()
-                || matches!(connection.phase, Phase::Resuming(_))
+                || connection.awaits_session()
                 || connection.login.pending.is_some()
         })
     }

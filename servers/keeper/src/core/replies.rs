@@ -1,5 +1,7 @@
 //! Replies to the requests of each connection in FIFO order.
 
+use quorumkv_mutants::mutant;
+
 use super::connection::{Decision, Item, LeaderOp, QueuedRequest};
 use super::forwarding::Refusal;
 use super::{ConnectionId, Keeper, reads};
@@ -158,7 +160,11 @@ impl Keeper {
             connection.mark(id, &mut self.dirty);
             let before = connection.out.len();
             let (zxid, result, is_last) = match item {
-                Item::Submitted { operation: LeaderOp::CreateSession(response), .. } => {
+                Item::Submitted { operation: LeaderOp::CreateSession(response), decision, .. } => {
+                    if mutant!(TakenSessionGranted => false, else matches!(decision, Decision::Refused(_))) {
+                        // The session id is taken, so the client has to request a new session.
+                        return self.close_connection(id);
+                    }
                     connection.connect_reply(&response);
                     continue;
                 }

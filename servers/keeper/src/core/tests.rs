@@ -326,6 +326,36 @@ fn an_alive_input_extends_the_session() {
 }
 
 #[test]
+fn requests_are_not_read_before_a_new_session_exists() {
+    let mut harness = Harness::new();
+    let me = harness.open(1);
+    harness.connect(me, 0, &[0; 16]);
+    assert!(harness.keeper.is_busy(me));
+    harness.durable();
+    assert!(!harness.keeper.is_busy(me));
+}
+
+#[test]
+fn a_new_session_is_refused_if_its_id_turns_out_to_be_taken() {
+    let mut harness = Harness::new();
+    harness.input(Input::SteppedDown);
+    let me = harness.open(1);
+    harness.connect(me, 0, &[0; 16]);
+    let Some(&Notice::SessionOpened { session, .. }) = harness.notices.last() else { panic!("no session") };
+    // An earlier process has logged this, after a start at the same time of the wall clock.
+    let change = txn::Change::CreateSession { timeout_ms: TIMEOUT_MS, password: [9; 16] };
+    let txn = txn::Txn { zxid: harness.logged + 1, session, time_ms: harness.now.wall_ms, change };
+    let earlier = harness.entry(Body::Write(LoggedTxn { txn, origin: None }));
+    let epoch = Epoch::new(9, NodeId::new(1));
+    let opening = harness.opening(epoch);
+    harness.input(Input::Elected(epoch));
+    harness.input(Input::Committed(vec![earlier, opening]));
+    assert!(harness.take(me).is_empty(), "the client shares the session of another");
+    assert_eq!(harness.closed, [me]);
+    assert_ne!(harness.client(2).1, session);
+}
+
+#[test]
 fn resuming_a_session_requires_its_password() {
     let mut harness = Harness::new();
     let (me, session) = harness.client(1);

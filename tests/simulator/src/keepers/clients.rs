@@ -374,6 +374,9 @@ impl World {
             return;
         }
         assert!(client.session == 0 || client.session == session, "a session keeps its name");
+        if client.session == 0 {
+            self.history.expect_created(session, &password);
+        }
         (client.session, client.password) = (session, password);
         if client.role == Role::Operator
             && let Some(connection) = client.connection

@@ -27,6 +27,8 @@ pub(super) struct History {
     changes: Vec<i64>,
     /// The passwords of the sessions that are not closed.
     sessions: BTreeMap<i64, [u8; 16]>,
+    /// All sessions whose creation is committed, with their passwords. Ids recur, since wall clocks stand still.
+    created: BTreeSet<(i64, [u8; 16])>,
     /// The sessions whose close is committed.
     closed: BTreeSet<i64>,
     /// The members.
@@ -59,6 +61,7 @@ impl History {
             match &txn.change {
                 Change::CreateSession { password, .. } => {
                     self.sessions.insert(txn.session, *password);
+                    self.created.insert((txn.session, *password));
                     self.closed.remove(&txn.session);
                 }
                 Change::CloseSession { .. } => {
@@ -128,6 +131,13 @@ impl History {
     pub(super) fn expect_done(&self, client: usize, number: u64) {
         let last = self.done.get(&client).copied().unwrap_or(0);
         assert!(last >= number, "request {number} of client {client} is acknowledged and was not executed");
+    }
+
+    /// Checks that a session that a client has received was created for that client.
+    pub(super) fn expect_created(&self, session: i64, password: &[u8]) {
+        let is_created =
+            password.try_into().is_ok_and(|password| self.created.contains(&(session, password)));
+        assert!(is_created, "session {session:#x} is granted, and was not created with this password");
     }
 
     /// Checks that the close of a session that is reported as expired is committed.
