@@ -14,7 +14,6 @@ use bytes::Bytes;
 use quorumkv_node::ReplicaHost;
 use quorumkv_node::budget::Charge;
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;
 use quorumkv_server::logging::LogLimit;
@@ -70,8 +69,6 @@ pub(super) struct Owner {
     storage: Storage,
     host: ReplicaHost<Keeper>,
     local: LocalServer,
-    /// A copy of the members that `local` shows, to compare with without a lock.
-    members: Configuration,
     /// Whether this server has had a leader since its start.
     has_had_leader: bool,
     /// The forwarding link to the leader, if that is another server.
@@ -130,7 +127,6 @@ impl Owner {
         let (settings, security) = (config.settings(), config.security.clone());
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
-        let members = state.members.clone();
         let logged = state.tree.last_zxid();
         let settings = Settings { node: host.peers.me, ..settings };
         let keeper = Keeper::new(state, settings, clock.now()).with_audit_details();
@@ -141,7 +137,6 @@ impl Owner {
             storage,
             host,
             local,
-            members,
             has_had_leader: false,
             link: None,
             link_number: 0,
@@ -252,7 +247,8 @@ impl Owner {
         if let Some(pod) = &self.pod {
             pod.report(&self.host.replica().status(), self.host.replica().configuration());
         }
-        self.publish_situation();
+        self.local.set_reaches_all(self.reaches_all());
+        self.remember_list();
         self.locate_members();
         self.reconcile_members();
         self.warn_of_no_leader();
@@ -430,11 +426,7 @@ impl Owner {
             self.keeper.handle(now, Input::Lease(age_ms));
         }
         let Ok(()) = quorumkv_driver::run(self);
-        let members = &self.keeper.state().members;
-        if self.members != *members {
-            self.members.clone_from(members);
-            self.local.set_members(members);
-        }
+        self.publish_situation();
         self.has_had_leader |= self.keeper.has_leader();
         self.follow();
         if let Some(base) = self.storage.maybe_snapshot(self.keeper.state()) {

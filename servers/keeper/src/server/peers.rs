@@ -55,7 +55,10 @@ impl LocalServer {
     }
 
     pub(super) fn set_members(&self, members: &Configuration) {
-        self.shared.lock().members.clone_from(members);
+        let mut shared = self.shared.lock();
+        if shared.members != *members {
+            shared.members.clone_from(members);
+        }
     }
 
     pub(super) fn set_reaches_all(&self, reaches_all: bool) {

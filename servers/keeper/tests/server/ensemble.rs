@@ -197,3 +197,19 @@ async fn a_znode_of_the_largest_permitted_size_is_replicated_and_recovered() {
         assert!(ensemble.client(number).await.get("/large").await.is_ok_and(|read| read == data));
     }
 }
+
+/// The rescue follows the first write within milliseconds, so the others must report their data at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rescue_is_refused_right_after_the_first_write_of_a_quorum() {
+    let mut ensemble = Ensemble::start(3).await;
+    for number in 1..=3 {
+        ensemble.client(number).await.create(&format!("/{number}"), b"").await.expect("created");
+    }
+    let follower = ensemble.leader().await % 3 + 1;
+    ensemble.stop(follower).await;
+    let old = ensemble.settings(follower);
+    let new = Config { data_dir: ensemble.dir.path().join("new"), rescue: Some(old.data_dir.clone()), ..old };
+    let error = Server::start(new).await.expect_err("refused");
+    assert!(error.to_string().contains("still runs with a quorum"), "{error}");
+    ensemble.stop_all().await;
+}

@@ -69,7 +69,10 @@ impl Situation {
     /// Records the applied state of a running server, and the last entry and the newest members in its log.
     pub fn runs(&mut self, state: &State, last: EntryId, members: &Configuration, has_leader: bool) {
         self.phase = Phase::Running;
-        self.members.clone_from(members);
+        // This runs in every turn of a server, and a clone allocates.
+        if self.members != *members {
+            self.members.clone_from(members);
+        }
         self.has_entries = last.max(state.applied) != EntryId::ZERO;
         self.has_stored_list = has_stored_list(state);
         self.has_leader = has_leader;

@@ -76,13 +76,20 @@ impl Owner {
     }
 
     /// Shows this server's progress to the peer port, and to the rules of succession.
+    ///
+    /// Every turn does so, because a tick would be too late: a server that had voted for a write and still
+    /// reported no data would not keep another from a rescue or a shrink.
     pub(super) fn publish_situation(&self) {
-        let (replica, keeper) = (self.host.replica(), &self.keeper);
-        let last = replica.status().last;
+        let (keeper, status, members) =
+            (&self.keeper, self.host.replica().status(), self.host.replica().configuration());
         // A leader takes seconds to step down after its followers have stopped.
-        let is_led = keeper.has_leader() && replica.status().reachable >= replica.configuration().quorum();
-        self.local.update(|situation| situation.runs(keeper.state(), last, replica.configuration(), is_led));
-        self.local.set_reaches_all(self.reaches_all());
+        let is_led = keeper.has_leader() && status.reachable >= members.quorum();
+        self.local.update(|situation| situation.runs(keeper.state(), status.last, members, is_led));
+        self.local.set_members(&keeper.state().members);
+    }
+
+    /// Stores what the next start has to know of this server's list.
+    pub(super) fn remember_list(&self) {
         if let Some(provenance) = self.local.situation().remember_list()
             && let Err(error) = self.store(provenance)
         {
@@ -113,7 +120,7 @@ impl Owner {
     }
 
     /// Whether this server has links to all voters and, if it leads, all members respond.
-    fn reaches_all(&self) -> bool {
+    pub(super) fn reaches_all(&self) -> bool {
         let replica = &self.host.replica();
         replica.status().reachable >= replica.configuration().voters.len()
             && replica.progress().iter().all(|peer| peer.live)

@@ -46,6 +46,8 @@ impl Host<Keeper> for Owner {
         held: Vec<Outgoing<LoggedTxn>>,
     ) {
         if batch.is_some() {
+            // The log's thread may send the votes before this turn ends.
+            self.publish_situation();
             self.storage.submit(&log, batch, held);
         }
     }
