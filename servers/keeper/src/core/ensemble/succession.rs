@@ -32,9 +32,12 @@ impl Situation {
     #[must_use]
     pub fn rescue_objector<'a>(&self, survey: &'a Survey) -> Option<&'a String> {
         mutant!(RescueBesideQuorum => return None);
+        // A founder votes before it has any entry.
+        let running =
+            survey.answers.iter().filter(|(_, it)| it.ensemble() == self.ensemble() && !it.status.is_retired);
         let has_quorum =
-            self.members.is_quorum(|voter| self.fellows(survey).any(|(_, it)| it.introduction.node == voter));
-        let mut serving = self.fellows(survey).filter(|(_, it)| has_quorum || it.status.has_leader);
+            self.members.is_quorum(|voter| running.clone().any(|(_, it)| it.introduction.node == voter));
+        let mut serving = running.filter(|(_, it)| has_quorum || it.status.has_leader);
         serving.next().or_else(|| survey.holders().find(|(_, it)| self.is_ancestor_of(it))).map(|(at, _)| at)
     }
 

@@ -79,6 +79,20 @@ fn a_rescue_that_has_left_no_mark_wins_but_a_standalone_server_does_not() {
 }
 
 #[test]
+fn a_founder_without_entries_counts_towards_the_quorum_that_refuses_a_rescue() {
+    let (source, holder) = (server(1, THREE, THREE, 1, 1).0, server(2, THREE, THREE, 1, 1).0);
+    let mut founder = Situation { has_entries: false, ..server(3, THREE, THREE, 1, 1).0 };
+    let objector = |founder: &Situation| {
+        let mut survey = seeing(&holder);
+        survey.answers.extend(seeing(founder).answers);
+        source.rescue_objector(&survey).cloned()
+    };
+    assert_eq!(objector(&founder), Some(address(2)));
+    founder.provenance.is_removed = true;
+    assert_eq!(objector(&founder), None);
+}
+
+#[test]
 fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
     let running = Situation { phase: Phase::Running, ..server(1, THREE, &[1], 1, 1).0 };
     let closed =
