@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::tests::{Harness, Packet, event, failed, frame, ok, packets};
+use super::harness::{Harness, Packet, event, failed, frame, ok, packets};
 use super::*;
 use crate::wire::{ErrorCode, WatchMode, op};
 

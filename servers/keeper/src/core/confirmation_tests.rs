@@ -2,7 +2,7 @@
 
 use quorumkv_protocol::membership::{Configuration, Member};
 
-use super::tests::{Harness, Packet, TIMEOUT_MS, ok};
+use super::harness::{Harness, Packet, TIMEOUT_MS, ok};
 use super::*;
 use crate::wire::op;
 

@@ -1,6 +1,6 @@
 //! No client observes a change before it is durable.
 
-use super::tests::{Harness, event, failed, ok};
+use super::harness::{Harness, event, failed, ok};
 use super::*;
 use crate::wire::{ErrorCode, op};
 

@@ -3,7 +3,7 @@
 use quorumkv_mutants::{Mutant, switch_for_this_thread};
 
 use super::acl::Subject;
-use super::tests::{Harness, Packet};
+use super::harness::{Harness, Packet};
 use super::*;
 use crate::wire::jute::{Decoder, Encoder};
 use crate::wire::permission::{ADMIN, CREATE, DELETE, READ, WRITE};

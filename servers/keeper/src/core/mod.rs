@@ -434,6 +434,8 @@ mod durable_tests;
 #[cfg(test)]
 mod fuzz;
 #[cfg(test)]
+mod harness;
+#[cfg(test)]
 mod login_tests;
 #[cfg(test)]
 mod read_only_tests;

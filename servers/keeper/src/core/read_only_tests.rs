@@ -1,6 +1,6 @@
 //! Without a leader, only reads of read-only clients are served.
 
-use super::tests::{Harness, failed, ok};
+use super::harness::{Harness, failed, ok};
 use super::*;
 use crate::wire::jute::Decoder;
 use crate::wire::{ErrorCode, op};

@@ -4,7 +4,7 @@ use quorumkv_mutants::{Mutant, switch_for_this_thread};
 use quorumkv_protocol::entry::{Body, Reconfiguration};
 use quorumkv_protocol::membership::{Change, Configuration, Member, Replacement};
 
-use super::tests::{Harness, failed, ok};
+use super::harness::{Harness, failed, ok};
 use super::*;
 use crate::core::acl::digest;
 use crate::wire::path::CONFIG;

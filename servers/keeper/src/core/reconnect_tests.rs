@@ -1,7 +1,7 @@
 //! A client resumes its session over another connection. Its earlier requests take effect before its next
 //! read, or never.
 
-use super::tests::{Harness, Packet, event, failed, frame, ok};
+use super::harness::{Harness, Packet, event, failed, frame, ok};
 use super::*;
 use crate::core::acl::digest;
 use crate::wire::jute::Encoder;
