@@ -57,6 +57,7 @@ impl World {
         // Active clients roughly double the entries to replicate.
         let times = if self.clients_stopped { 1 } else { 2 };
         let end = self.now + RECOVER_WITHIN + self.invariants.committed_entries() * self.plan.entry() * times;
+        let mut resigned = Vec::new();
         for step in 1.. {
             // Let work in progress take effect before polling.
             self.run_until(self.now + STEP);
@@ -64,7 +65,7 @@ impl World {
                 // A leader that stays partitioned may not have noticed yet.
                 Some(leader) if !self.away.contains(&leader) && is_recovered(self, leader) => return leader,
                 Some(leader) if self.is_accepted(leader) => self.reconcile_members(leader),
-                _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_a_voter(),
+                _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_in_turn(&mut resigned),
                 _ => {}
             }
             assert!(self.now < end, "the cluster does not recover: {}", self.describe());
@@ -121,12 +122,23 @@ impl World {
     }
 
     pub(crate) fn elect_a_voter(&mut self) {
+        self.elect_in_turn(&mut Vec::new());
+    }
+
+    /// Elects a voter that has not had its turn. In ZooKeeper, a node that resigns enrols behind the others, so
+    /// one that cannot lead is not elected again and again.
+    fn elect_in_turn(&mut self, resigned: &mut Vec<NodeId>) {
         if self.elects_itself() {
             return;
         }
         let votes = |(id, status): (NodeId, Status)| (status.membership == Membership::Voter).then_some(id);
-        let voters: Vec<NodeId> = self.statuses().filter_map(votes).collect();
+        let mut voters: Vec<NodeId> = self.statuses().filter_map(votes).collect();
+        if voters.iter().all(|voter| resigned.contains(voter)) {
+            resigned.clear();
+        }
+        voters.retain(|voter| !resigned.contains(voter));
         let Some(chosen) = self.pick(&voters) else { return };
+        resigned.push(chosen);
         let seen = self.statuses().map(|(_, status)| status.highest_seen.counter()).max();
         self.counter = self.counter.max(seen.unwrap_or(0)) + 1;
         let counter = self.counter;
