@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumkv_protocol::client::NodeRole;
+use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::PeerMessage;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::{Input, LogRecord, Settings, Timestamp};
@@ -108,6 +109,11 @@ impl Disks {
             let may_have_space = |voter| is_full(voter) != Some(true);
             assert!(members.is_quorum(may_have_space), "{id} accepts puts although no quorum has space");
         }
-        !members.is_quorum(|voter| report(voter).is_none_or(|(is_full, _)| !is_full))
+        // A leader may compact, and then log a change of members in the same step.
+        let before = process.counted.last().expect("it was awake");
+        let is_out_of_space = |members: &Configuration| {
+            !members.is_quorum(|voter| report(voter).is_none_or(|(is_full, _)| !is_full))
+        };
+        is_out_of_space(before) || is_out_of_space(members)
     }
 }
