@@ -35,9 +35,8 @@ impl LogFile {
     }
 
     /// Where the next record would begin.
-    fn end(&self) -> usize {
-        let used = self.bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-        used.next_multiple_of(8)
+    fn end(&self) -> Result<usize> {
+        quorumkv_wal::records_end(&self.bytes).context("the file has no header")
     }
 
     fn write(&self, bytes: &[u8]) -> Result<()> {
@@ -125,19 +124,20 @@ async fn a_sole_voter_refuses_a_log_that_ends_before_its_state() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_tail_loses_no_acknowledged_write() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
-    let (cluster, log) = killed(&zookeeper).await?;
-    let (end, place) = (log.end(), log.find(&value(KEYS - 1))?);
-    // A power loss leaves a prefix of a record that was never acknowledged.
-    for torn in [8, 48, end - place] {
-        let mut bytes = log.bytes.clone();
-        bytes.copy_within(end - torn.next_multiple_of(8)..end, end);
-        log.write(&bytes)?;
+    let (cluster, mut log) = killed(&zookeeper).await?;
+    let (first_end, place) = (log.end()?, log.find(&value(KEYS - 1))?);
+    // A power loss leaves a part of a record that was never acknowledged.
+    for torn in [8, 48, first_end - place] {
+        let end = log.end()?;
+        log.bytes.copy_within(first_end - torn.next_multiple_of(8)..first_end, end);
+        log.write(&log.bytes)?;
         cluster.start_node(0)?;
         holds_everything(&cluster).await.with_context(|| format!("{torn} bytes after the end"))?;
         cluster.kill(0)?;
-        let left = fs::read(&log.path)?;
-        let end = quorumkv_wal::records_end(&left).context("the file has no header")?;
-        ensure!(left[end..].iter().all(|&byte| byte == 0), "{torn} bytes after the end were not cleared");
+        // Each start commits an entry, which the state may have saved. An older log would lack it.
+        log = LogFile::of(&cluster)?;
+        let is_cleared = log.bytes[log.end()?..].iter().all(|&byte| byte == 0);
+        ensure!(is_cleared, "{torn} bytes after the end were not cleared");
     }
     cluster.start_node(0)?;
     holds_everything(&cluster).await?;
