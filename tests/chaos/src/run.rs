@@ -1,5 +1,6 @@
 //! A run: bursts of faults, a quiet period after each, and a final check.
 
+mod earlier;
 mod scheduler;
 mod transactional;
 
