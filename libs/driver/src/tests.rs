@@ -313,6 +313,28 @@ fn a_leader_that_cannot_read_its_log_yields_to_a_voter_that_is_up_to_date() {
 }
 
 #[test]
+fn a_full_voter_abstains_as_soon_as_its_log_names_other_voters() {
+    let alone = Server::new(1).machine.members;
+    for applied in [alone, Configuration::UNKNOWN] {
+        let mut server = Server::new(3);
+        let grown = EntryId::new(EARLIER.epoch, Version::new(1));
+        let configuration = Configuration { id: grown, ..server.machine.members.clone() };
+        let body = Body::Configure(Box::new(Reconfiguration { asked: None, configuration })).into();
+        let recovered: Recovered<Write> = Recovered {
+            promise: grown.epoch,
+            epochs: vec![(grown.epoch, grown.version)],
+            last: grown,
+            unapplied: vec![Arc::new(Entry { id: grown, body })],
+            ..Recovered::fresh()
+        };
+        server.driver = Driver::new(NodeId::new(1), &recovered, applied.clone());
+        server.machine.members = applied;
+        server.driver.handle(server.at, Input::DiskFull(true));
+        assert!(server.abstains(), "after {:?}", server.machine.members);
+    }
+}
+
+#[test]
 fn a_candidate_that_adopts_a_log_without_its_promotion_steps_down() {
     let leads_after_adopting = |keeps_promotion: bool| {
         let mut server = Server::new(3);

@@ -90,7 +90,8 @@ impl Candidacy {
         // A voter that is connected and has not announced yet may have the best log.
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
-        let abstains = mutant!(FullVoterCampaigns => false, else core.disk_full && !core.is_sole_voter());
+        let has_rivals = configuration.voters.len() > 1;
+        let abstains = mutant!(FullVoterCampaigns => false, else core.disk_full && has_rivals);
         let has_failed = core.disk_failed.is_some_and(|failed| core.now.since(failed) < DISK_FAULT_LIFETIME);
         let pause = if abstains || has_failed { pause + ABSTENTION } else { pause };
         if core.now.since(since) < pause + heartbeat * HEARTBEATS_PER_RANK * better {
