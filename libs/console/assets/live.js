@@ -268,6 +268,23 @@ if (nextStep instanceof HTMLFormElement) {
     if (navigation instanceof PerformanceNavigationTiming && navigation.type === "navigate") nextStep.submit();
 }
 
+// A form with `data-stay` may kill this page's server before it responds. As a navigation, that would end on the
+// browser's error page, which cannot fail over.
+addEventListener("submit", async (event) => {
+    const { target: form, submitter: button } = event;
+    if (!(form instanceof HTMLFormElement && "stay" in form.dataset && button instanceof HTMLButtonElement)) return;
+    event.preventDefault();
+    const address = button.formAction;
+    try {
+        if ((await fetch(address, { method: "POST" })).ok) return;
+        // A refusal has changed nothing, and a navigation shows its page.
+        form.action = address;
+        form.submit();
+    } catch {
+        lost();
+    }
+});
+
 // A file picker with `data-max-bytes` fills the text area of its form. `data-limits` explains a refusal.
 addEventListener("change", async ({ target }) => {
     if (!(target instanceof HTMLInputElement && target.dataset.maxBytes)) return;

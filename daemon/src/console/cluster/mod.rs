@@ -119,7 +119,7 @@ fn buttons(finding: &Finding, is_paused: bool) -> Markup {
     let pause = if is_paused { (Action::Resume, "Resume", true) } else { (Action::Pause, "Pause", runs) };
     let link = Link::to("/control").with("node", finding.member.node.to_string());
     html! {
-        form.controls method="post" {
+        form.controls method="post" data-stay {
             @for (action, label, is_enabled) in [(Action::Kill, "Kill", runs), pause, (Action::Restart, "Restart", true)] {
                 button .(action.name()) .bad[action == Action::Kill] disabled[!is_enabled]
                     formaction=(link.clone().with("action", action.name()))

@@ -49,8 +49,11 @@ async fn the_buttons_of_kvd_dev_show_a_takeover_and_the_page_continues_with_anot
     browser.check_layouts("takeover")?;
 
     for (button, outcome) in [("restart", "follower"), ("pause", "paused"), ("resume", "follower")] {
-        browser
-            .wait_for(&format!("(document.querySelector('#{leader} .{button}:enabled').click(), true)"))?;
+        let click = format!("document.querySelector('#{leader} .{button}:enabled').click()");
+        let record = "addEventListener('submit', (e) => (sessionStorage.navigates = !e.defaultPrevented))";
+        browser.wait_for(&format!("({record}, {click}, true)"))?;
+        // A navigation would end on the browser's error page whenever its node died before responding.
+        ensure!(browser.eval("sessionStorage.navigates")? == "false", "{button} navigates");
         browser.wait_for_text(&format!("#{leader} .badge"), outcome)?;
     }
     browser.wait_for_text("#health", "Healthy")?;
