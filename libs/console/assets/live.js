@@ -19,6 +19,15 @@ let silenceTimer;
 /** @type {EventSource | undefined} */
 let events;
 
+/**
+ * An address on this page's server. `fetch` refuses the user name that it may have from the address bar.
+ * @param {string} address
+ */
+function withoutLogin(address) {
+    const { pathname, search } = new URL(address);
+    return location.origin + pathname + search;
+}
+
 /** Whether the user has typed something that leaving the page would lose. */
 function hasUnsavedInput() {
     return [...document.querySelectorAll("textarea")].some((field) => field.value !== field.defaultValue);
@@ -112,7 +121,7 @@ async function refresh() {
         isOutdated = false;
         const started = performance.now();
         try {
-            const answer = await fetch(location.href, { signal: AbortSignal.timeout(SILENCE_MS) });
+            const answer = await fetch(withoutLogin(location.href), { signal: AbortSignal.timeout(SILENCE_MS) });
             show(await answer.text());
             heard();
             // Repeating a password that has become wrong would get its user throttled.
@@ -274,7 +283,7 @@ addEventListener("submit", async (event) => {
     const { target: form, submitter: button } = event;
     if (!(form instanceof HTMLFormElement && "stay" in form.dataset && button instanceof HTMLButtonElement)) return;
     event.preventDefault();
-    const address = button.formAction;
+    const address = withoutLogin(button.formAction);
     try {
         if ((await fetch(address, { method: "POST" })).ok) return;
         // A refusal has changed nothing, and a navigation shows its page.

@@ -48,6 +48,9 @@ async fn the_buttons_of_kvd_dev_show_a_takeover_and_the_page_continues_with_anot
     browser.wait_for("document.querySelector('#timeline').innerText.match(/elected leader/g).length >= 2")?;
     browser.check_layouts("takeover")?;
 
+    // Every relative address inherits a login in the address bar.
+    let survivor = browser.eval("location.host")?;
+    browser.open(&format!("http://someone:secret@{}", survivor.as_str().context("no host")?))?;
     for (button, outcome) in [("restart", "follower"), ("pause", "paused"), ("resume", "follower")] {
         let click = format!("document.querySelector('#{leader} .{button}:enabled').click()");
         let record = "addEventListener('submit', (e) => (sessionStorage.navigates = !e.defaultPrevented))";
@@ -57,5 +60,8 @@ async fn the_buttons_of_kvd_dev_show_a_takeover_and_the_page_continues_with_anot
         browser.wait_for_text(&format!("#{leader} .badge"), outcome)?;
     }
     browser.wait_for_text("#health", "Healthy")?;
+
+    browser.eval("const kill = document.querySelector('.kill'); kill.formAction += '-not'; kill.click()")?;
+    browser.wait_for_text("main", "There is no such node or action.")?;
     dev.interrupt().await.map(drop)
 }
