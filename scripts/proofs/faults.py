@@ -44,7 +44,7 @@ class Form:
         return judge(chaos(arguments, TARGET / "faults" / str(seed)), work.cursor)
 
 
-FORMS = [Form("own-keepers", 900, own_keepers=True), Form("zookeeper", 800), Form("upgrades", 300, upgrades=True)]
+FORMS = [Form("own-keepers", 900, own_keepers=True), Form("zookeeper", 800), Form("upgrades", 400, upgrades=True)]
 
 
 def parts() -> list[Part]:
