@@ -1,8 +1,14 @@
 #!/usr/bin/env bash
-# quick_starts.sh BIN_DIR: the quick start of each program, as the manual gives it.
+# quick_starts.sh BIN_DIR: the installed manual's links, and the quick start of each program as it gives it.
+manual=$(realpath "$1/../share/doc/quorumkv")
 PATH=$(realpath "$1"):$PATH
 # shellcheck source=tests/external/tests/installation/common.sh
 source "$(dirname "$0")/common.sh"
+
+grep -roE --include='*.md' '\]\([^)#]+' "$manual" >links
+while IFS=: read -r page link; do
+    [[ $link == *:* || -e ${page%/*}/${link:2} ]] || fail "$page links to the missing ${link:2}"
+done <links
 
 start kvd kvd dev
 expect Ctrl-C cat kvd.log
