@@ -33,6 +33,7 @@ start_services plain cat
 expect 'Mode: standalone' four_letter_word srvr
 expect '' kvctl put greeting hello
 expect hello kvctl get greeting
+expect leader env KVCTL_ENDPOINTS=127.0.0.1:5000 kvctl status
 expect leader brokerd brokers
 expect 42 psql -h localhost -p 6432 -c 'SELECT 6 * 7'
 stop
