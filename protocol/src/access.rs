@@ -16,7 +16,8 @@ use crate::range::Span;
 use crate::transaction::{LeaseUpdate, Step, Transaction};
 use crate::watch::WatchFilter;
 
-pub use crate::extension::UserRequest;
+pub use crate::extension::{ForwardedRequest, UserRequest};
+pub use crate::users::actor::{Actor, Stamp};
 pub use crate::users::change::{AccessChange, Action, Edit, RowChange};
 pub use crate::users::record::{
     AccessSettings, Grant, Hidden, ROOT_ROLE, Record, Role, Row, RowKey, Scope, User, is_name,
@@ -155,7 +156,7 @@ impl Requires for ExtensionRequest {
             }
             Self::ReadAccess { .. } => require(Requirement::Admin),
             Self::Whoami | Self::Security => require(Requirement::Login),
-            Self::As { .. } | Self::Block(_) => require(Requirement::Forwarder),
+            Self::As { .. } | Self::Block(_) | Self::Forwarded { .. } => require(Requirement::Forwarder),
         }
     }
 }

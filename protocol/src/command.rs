@@ -126,12 +126,12 @@ impl Command {
         match self {
             Self::Write(write) => write.protocol(),
             Self::LargeTransaction { .. } => LARGE_ENTRIES,
+            Self::Access(change) => change.protocol(),
             Self::Transaction(_)
             | Self::Grant { .. }
             | Self::Revoke { .. }
             | Self::SetHistory(_)
-            | Self::Compact { .. }
-            | Self::Access(_) => TRANSACTIONS,
+            | Self::Compact { .. } => TRANSACTIONS,
         }
     }
 

@@ -13,19 +13,21 @@ use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::block::{Block, BlockResult};
+use crate::block::{Block, BlockResult, MAX_BLOCK_REQUESTS};
 use crate::budget::bounded;
 use crate::client::{Consistency, MAX_SCAN_ITEMS, Request, Response, WriteRequest};
 use crate::command::{CommandRequest, CommandResult};
 use crate::export::{ExportPage, ExportRequest};
-use crate::hello::{BLOCKS, COMMIT_TIMES, LISTS_KEYS, TRANSACTIONS};
+use crate::hello::{ACTORS, BLOCKS, COMMIT_TIMES, LISTS_KEYS, TRANSACTIONS};
 use crate::history::{CommitTime, HistoryPage, HistoryRequest, HistoryStatus};
 use crate::ids::Version;
 use crate::lease::{LeaseAnswer, LeaseKeysRequest, LeaseQuery};
+use crate::membership::ChangeRequest;
 use crate::range::{RangePage, RangeRequest, ReadPoint};
 use crate::rejection::Rejection;
 use crate::request::Needs;
 use crate::transaction::{Transaction, TransactionResult};
+use crate::users::actor::Actor;
 use crate::users::report::{AccessRows, SecurityStatus, Whoami};
 use crate::users::table::Identity;
 
@@ -144,6 +146,30 @@ pub enum ExtensionRequest {
     /// Ask when this node saw versions committed; answered with [`ExtensionResponse::CommitTimes`]. Since version
     /// [`COMMIT_TIMES`].
     CommitTimes(#[serde(deserialize_with = "bounded::<_, _, MAX_SCAN_ITEMS>")] Vec<Version>),
+    /// A request that a node forwards, with the actor that the leader judges. It is answered as that request is.
+    /// Clients may not send it. Since version [`ACTORS`], in which it takes the place of `As` and `Block`.
+    Forwarded {
+        /// The author of the request.
+        actor: Actor,
+        /// The request.
+        request: ForwardedRequest,
+    },
+}
+
+/// A request that a node forwards to the leader. Variants are stable: their order is the wire format.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ForwardedRequest {
+    /// A write, a command or a query about leases.
+    Single(UserRequest),
+    /// The requests of a [`Block`].
+    Block(#[serde(deserialize_with = "bounded::<_, _, MAX_BLOCK_REQUESTS>")] Vec<CommandRequest>),
+    /// [`Request::Change`]
+    Change {
+        /// The change to make.
+        request: ChangeRequest,
+        /// Whether only to validate the change.
+        dry_run: bool,
+    },
 }
 
 /// A request whose rights the leader checks. Variants are stable: their order is the wire format.
@@ -263,6 +289,18 @@ impl From<UserRequest> for AnyRequest {
     }
 }
 
+impl From<ForwardedRequest> for AnyRequest {
+    fn from(request: ForwardedRequest) -> Self {
+        match request {
+            ForwardedRequest::Single(request) => request.into(),
+            ForwardedRequest::Block(requests) => {
+                ExtensionRequest::Block(Block { user: None, requests }).into()
+            }
+            ForwardedRequest::Change { request, dry_run } => Request::Change { request, dry_run }.into(),
+        }
+    }
+}
+
 impl From<Response> for AnyResponse {
     fn from(response: Response) -> Self {
         Self::Base(response)
@@ -307,6 +345,7 @@ impl AnyRequest {
             ExtensionRequest::Command(_)
             | ExtensionRequest::Lease(_)
             | ExtensionRequest::As { .. }
+            | ExtensionRequest::Forwarded { .. }
             | ExtensionRequest::Block(_) => Needs::Leader,
             ExtensionRequest::LeaseKeys(_)
             | ExtensionRequest::History(_)
@@ -325,6 +364,7 @@ impl AnyRequest {
             Self::Extension(ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. }) => LISTS_KEYS,
             Self::Extension(ExtensionRequest::Block(_)) => BLOCKS,
             Self::Extension(ExtensionRequest::CommitTimes(_)) => COMMIT_TIMES,
+            Self::Extension(ExtensionRequest::Forwarded { .. }) => ACTORS,
             Self::Extension(_) => TRANSACTIONS,
         }
     }
@@ -345,6 +385,7 @@ impl AnyRequest {
                 request.command.operation()
             }
             ExtensionRequest::Block(_) => "transaction",
+            ExtensionRequest::Forwarded { .. } => "forwarded",
             ExtensionRequest::Query { .. } => "query",
             ExtensionRequest::Range(_) => "range",
             ExtensionRequest::Lease(query)
@@ -388,6 +429,7 @@ impl AnyRequest {
                 let lengths = block.requests.iter().map(|request| request.command.lengths());
                 lengths.fold((0, 0), |longest, (key, value)| (longest.0.max(key), longest.1.max(value)))
             }
+            ExtensionRequest::Forwarded { request, .. } => Self::from(request.clone()).lengths(),
             ExtensionRequest::Query { transaction, .. } => transaction.lengths(),
             ExtensionRequest::Range(request) => (request.span.key_length(), 0),
             ExtensionRequest::History(request) => longest(&request.key, None),

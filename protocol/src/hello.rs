@@ -22,10 +22,11 @@ pub const MAGIC: [u8; 4] = *b"QKV\x01";
 /// | 3 | 0.2.0 | [extensions](crate::extension): scans and counts without values |
 /// | 4 | 0.2.0 | [transactions](crate::transaction), [ranges](crate::range), [history](crate::history), [watches](crate::watch) and [leases](crate::lease), and the [log entries](crate::mutation) for them; [logins](crate::login) |
 /// | 5 | 0.3.0 | [large transactions](crate::command::Command::LargeTransaction) and values, and the entries and frames for them; [blocks](crate::block); the [times of versions](crate::history::CommitTime) |
+/// | 6 | 0.4.0 | the [actor](crate::access::Actor) of a forwarded request; users and roles with [any name](crate::access::is_name) |
 ///
-/// Versions 2 and 3 add messages for clients only. A leader of kvd logs an entry of version 4 or 5 only after every
+/// Versions 2 and 3 add messages for clients only. A leader of kvd logs an entry of a later version only after every
 /// member has offered that version (docs/design/upgrades.md).
-pub const VERSIONS: VersionRange = VersionRange { lowest: 1, highest: 5 };
+pub const VERSIONS: VersionRange = VersionRange { lowest: 1, highest: 6 };
 
 /// The first version in which a node sends keepalives to clients.
 pub const SAYS_AT_WORK: u16 = 2;
@@ -47,6 +48,12 @@ pub const BLOCKS: u16 = 5;
 
 /// The first version in which a node reports when versions were committed.
 pub const COMMIT_TIMES: u16 = 5;
+
+/// The first version in which a forwarded request names its [actor](crate::access::Actor).
+pub const ACTORS: u16 = 6;
+
+/// The first version with users and roles beyond the [first limits](crate::access::Record::protocol).
+pub const ANY_NAMES: u16 = 6;
 
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -50,7 +50,8 @@ pub enum LeaseQuery {
     List {
         /// The lowest id.
         from: LeaseId,
-        /// The maximum number of leases; capped at [`MAX_SCAN_ITEMS`].
+        /// The maximum number of leases; capped at [`MAX_SCAN_ITEMS`]. With 1, a user asks for the lease `from` alone,
+        /// which needs no right on its keys.
         limit: u32,
     },
 }

@@ -70,7 +70,7 @@ pub enum Rejection {
     #[error("the user has a role that does not exist: add the role first")]
     RoleNotFound,
     /// The name of a user or role is invalid.
-    #[error("the name of a user or role has 1 to 64 letters, digits and `._-@`")]
+    #[error("the name of a user or role has 1 to 4,096 bytes")]
     InvalidName,
     /// A change names a row twice or a user's role twice, or has a verifier or token key that is too long.
     #[error("the change of users and roles repeats a name, or has a verifier that is too long")]
@@ -171,7 +171,7 @@ impl Limit {
             // The history escapes keys, which may double them, and the state's own keys have 16 bits of length.
             Self::TrackedKeyBytes => 32_000,
             Self::ValueBytes => Limits::DEFAULT.value as u64,
-            Self::Steps | Self::Tests | Self::WatchSpans | Self::GrantsPerRole => 1024,
+            Self::Steps | Self::Tests | Self::WatchSpans | Self::RolesPerUser => 1024,
             Self::Nesting => 16,
             // The path taken is remembered in 64 bits.
             Self::Conditions => u64::BITS as u64,
@@ -188,7 +188,7 @@ impl Limit {
             // All rows fit in one entry and in one response.
             Self::AccessRows => 16_000,
             Self::AccessBytes => 8 << 20,
-            Self::RolesPerUser => 64,
+            Self::GrantsPerRole => 32_768,
             // Together they fit the budget for decoding a frame, however short their keys are.
             Self::LargeSteps => 65_000,
             Self::LargeTests => 32_000,

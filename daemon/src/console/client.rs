@@ -65,7 +65,7 @@ impl ConsoleClient {
             _ => node.users.principal_of(&peer.caller),
         };
         // Nodes without certificates ask each other for their reports anonymously, as for their status.
-        let is_exempt = request.uri().path() == REPORT_PATH && node.users.admits_anonymous();
+        let is_exempt = request.uri().path() == REPORT_PATH && node.users.admits_nodes_without_login();
         if matches!(principal, Principal::Anonymous) && node.users.login_mode() == Mode::Require && !is_exempt
         {
             return Err(unauthorized(LOGIN_REQUIRED));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{Accounts, CurrentRights};
 use quorumkv_protocol::access::{AccessTable, Identity, Proof, Requirement};
-use quorumkv_protocol::hello::LARGE_ENTRIES;
+use quorumkv_protocol::hello::{ACTORS, LARGE_ENTRIES};
 use quorumkv_secure::{Mode, Security};
 use tokio::sync::watch;
 
@@ -62,6 +62,10 @@ impl Accounts for NodeAccounts {
 
     fn keeps_bcrypt(&self) -> bool {
         !self.node.topology.has_member_below(LARGE_ENTRIES)
+    }
+
+    fn has_jwt_everywhere(&self) -> bool {
+        !self.node.topology.has_member_below(ACTORS)
     }
 
     fn exposed_port(&self) -> Option<SocketAddr> {

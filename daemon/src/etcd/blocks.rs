@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::block::MAX_BLOCK_REQUESTS;
 use quorumkv_protocol::command::CommandRequest;
 use quorumkv_protocol::extension::ExtensionResponse;
@@ -27,7 +27,7 @@ pub(super) struct BlockSender(pub(super) LeaderClient);
 
 #[derive(Default)]
 pub(super) struct OpenBlock {
-    user: Option<Identity>,
+    actor: Actor,
     requests: Vec<CommandRequest>,
     bytes: usize,
 }
@@ -38,18 +38,18 @@ impl BatchHandler for BlockSender {
     type Output = ();
 
     fn accepts(block: &OpenBlock, call: &Proposal) -> bool {
-        block.user == call.user && block.requests.len() < MAX_BLOCK_REQUESTS && block.bytes < FULL_BYTES
+        block.actor == call.actor && block.requests.len() < MAX_BLOCK_REQUESTS && block.bytes < FULL_BYTES
     }
 
     fn add(block: &mut OpenBlock, call: Proposal) {
-        block.user = call.user;
+        block.actor = call.actor;
         block.bytes += call.request.command.transaction().map_or(0, Transaction::bytes);
         block.requests.push(call.request);
     }
 
     async fn serve(&self, block: OpenBlock, deadline: Instant) {
         let sequences: Vec<u64> = block.requests.iter().map(|call| call.request.sequence).collect();
-        let attempt = self.0.send(LeaderOperation::Block(block.requests), block.user, deadline);
+        let attempt = self.0.send(LeaderOperation::Block(block.requests), block.actor, deadline);
         fail_unanswered(&self.0.node.open_calls, &sequences, attempt, deadline).await;
     }
 }
@@ -92,6 +92,7 @@ async fn fail_unanswered(
 
 #[cfg(test)]
 mod tests {
+    use quorumkv_protocol::access::Identity;
     use quorumkv_protocol::block::BlockResult;
     use quorumkv_protocol::command::Command;
     use quorumkv_protocol::transaction::Step;
@@ -107,7 +108,9 @@ mod tests {
         );
         Proposal {
             request: CommandRequest { request, floor: 0, since: Version::ZERO, command },
-            user: user.map(|name| Identity { name: name.into(), created: Version::new(1) }),
+            actor: user.map_or(Actor::Anonymous, |name| {
+                Identity { name: name.into(), created: Version::new(1) }.into()
+            }),
         }
     }
 
@@ -117,7 +120,7 @@ mod tests {
         let mut block = OpenBlock::default();
         BlockSender::add(&mut block, put(Some("web"), 1));
         let accepted =
-            [Some("web"), Some("root"), None].map(|user| BlockSender::accepts(&block, &put(user, 1)));
+            [Some("web"), Some("root"), None].map(|actor| BlockSender::accepts(&block, &put(actor, 1)));
         assert_eq!(accepted, [true, false, false]);
     }
 

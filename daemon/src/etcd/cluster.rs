@@ -14,6 +14,7 @@ use quorumkv_etcd::store::{
     Cluster, ClusterMember, Fault, MemberChange, NodeStatus, Pending, PortTraffic, Snapshot,
 };
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::membership::{Configuration, Member, Replacement};
 use quorumkv_secure::Mode;
 use tokio::sync::{Mutex, Semaphore};
@@ -191,8 +192,8 @@ impl Cluster for NodeCluster {
         self.is_etcd_learner(&configurations.latest, self.node.id)
     }
 
-    fn change(&self, change: MemberChange, deadline: Instant) -> Pending<'_, u64> {
-        Box::pin(self.change_members(change, bounded(deadline)))
+    fn change(&self, change: MemberChange, actor: Actor, deadline: Instant) -> Pending<'_, u64> {
+        Box::pin(self.change_members(change, actor, bounded(deadline)))
     }
 
     fn move_leader(&self, target: u64, deadline: Instant) -> Pending<'_, ()> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_etcd::store::Store;
 use quorumkv_protocol::Version;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::Command;
 use tokio::time::sleep;
 
@@ -57,7 +58,7 @@ impl Compactor {
     }
 
     async fn execute(&self, command: Command) {
-        if let Err(status) = self.store.execute(command, None, Instant::now() + TIMEOUT).await {
+        if let Err(status) = self.store.execute(command, Actor::Node, Instant::now() + TIMEOUT).await {
             tracing::debug!("the flags for compaction were not applied yet: {status}");
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_etcd::status::{Code, Status};
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
@@ -45,7 +45,7 @@ pub(super) struct OpenWrite<'a> {
     pub(super) ticket: Ticket<'a>,
     since: Version,
     command: Command,
-    user: Option<Identity>,
+    actor: Actor,
     deadline: Instant,
 }
 
@@ -78,7 +78,7 @@ impl OpenWrite<'_> {
     pub(super) fn proposal(&self) -> Proposal {
         let (request, floor) = (self.ticket.id(), self.ticket.floor);
         let request = CommandRequest { request, floor, since: self.since, command: self.command.clone() };
-        Proposal { request, user: self.user.clone() }
+        Proposal { request, actor: self.actor.clone() }
     }
 }
 
@@ -87,10 +87,10 @@ impl LeaderClient {
         Self { node, forwarder, max_keys }
     }
 
-    /// Gives a command its request id. The leader checks the rights of `user`, if there is one.
-    pub(super) fn begin(&self, command: Command, user: Option<Identity>, deadline: Instant) -> OpenWrite<'_> {
+    /// Gives a command its request id. The leader judges the actor.
+    pub(super) fn begin(&self, command: Command, actor: Actor, deadline: Instant) -> OpenWrite<'_> {
         let (ticket, since) = (self.node.open_calls.begin(), self.node.freshness.committed());
-        OpenWrite { ticket, since, command, user, deadline }
+        OpenWrite { ticket, since, command, actor, deadline }
     }
 
     /// Commits a write exactly once, and waits until this node has applied it. It may have had a `first` attempt.
@@ -102,14 +102,14 @@ impl LeaderClient {
         first: Option<Box<Attempt>>,
     ) -> Result<CommandResult, Status> {
         let decided = self.decide(&mut write, first).await?;
-        let OpenWrite { ticket, command, user, deadline, .. } = write;
+        let OpenWrite { ticket, command, actor, deadline, .. } = write;
         drop(ticket);
         let result = match (decided, command) {
             (Err(Rejection::LimitExceeded(limit)), Command::Transaction(transaction))
                 if limit.widened() != limit =>
             {
                 let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
-                self.decide(&mut self.begin(large, user, deadline), None).await?.map_err(|reason| {
+                self.decide(&mut self.begin(large, actor, deadline), None).await?.map_err(|reason| {
                     match reason {
                         Rejection::NotUpgraded => Status::new(Code::FailedPrecondition, LARGE_NOT_UPGRADED),
                         reason => reason.into(),
@@ -139,8 +139,8 @@ impl LeaderClient {
             let attempt = if let Some(attempt) = first.take() {
                 *attempt
             } else {
-                let Proposal { request, user } = write.proposal();
-                self.send(LeaderOperation::Command(request), user, write.deadline).await
+                let Proposal { request, actor } = write.proposal();
+                self.send(LeaderOperation::Command(request), actor, write.deadline).await
             };
             let (status, is_retriable) = match attempt {
                 Ok(ExtensionResponse::Executed(result)) => return Ok(Ok(result)),
@@ -177,13 +177,13 @@ impl LeaderClient {
     pub(super) async fn leases(
         &self,
         query: LeaseQuery,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<LeaseAnswer, Status> {
         query.validate()?;
         let mut backoff = Backoff::until(deadline);
         loop {
-            match self.send(LeaderOperation::Lease(query.clone()), user.clone(), deadline).await {
+            match self.send(LeaderOperation::Lease(query.clone()), actor.clone(), deadline).await {
                 Ok(ExtensionResponse::Lease(answer)) => return Ok(answer),
                 Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
                 Ok(_) => return Err(Status::UNHEALTHY),
@@ -194,13 +194,8 @@ impl LeaderClient {
     }
 
     /// One attempt. The replica and the forwarder answer by the deadline, unless this node is stalled.
-    pub(super) async fn send(
-        &self,
-        operation: LeaderOperation,
-        user: Option<Identity>,
-        deadline: Instant,
-    ) -> Attempt {
-        match self.exchange(operation, user, deadline).await? {
+    pub(super) async fn send(&self, operation: LeaderOperation, actor: Actor, deadline: Instant) -> Attempt {
+        match self.exchange(operation, actor, deadline).await? {
             AnyResponse::Extension(response) => Ok(response),
             AnyResponse::Base(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),
         }
@@ -210,12 +205,12 @@ impl LeaderClient {
     pub(super) async fn exchange(
         &self,
         operation: LeaderOperation,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<AnyResponse, Failure> {
         let (reply, response) = oneshot::channel();
         let call =
-            LeaderCall { operation, user, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
+            LeaderCall { operation, actor, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
         if self.node.topology.leadership() == Leadership::Leading {
             if self.node.events.send(Event::Call(call)).await.is_err() {
                 return Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorumkv_etcd::service::RequestLimits;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{Pending, Position, Store, View};
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::block::Block;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::hello::BLOCKS;
@@ -95,7 +95,7 @@ impl NodeStore {
         // A node that lags must not replace the retention that an operator has chosen.
         self.quorum().catch_up(deadline).await?;
         if !self.has_history() {
-            self.commit(Command::SetHistory(Some(Retention::default())), None, deadline).await?;
+            self.commit(Command::SetHistory(Some(Retention::default())), Actor::Node, deadline).await?;
             tracing::info!("turned history on for etcd's API");
         }
         Ok(())
@@ -116,13 +116,13 @@ impl NodeStore {
     async fn compact(
         &self,
         version: Version,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
         let state = self.node.state();
         self.quorum().catch_up(deadline).await?;
         check_reached(&self.node, version, state.applied().version)?;
-        match self.commit(Command::Compact { version }, user, deadline).await {
+        match self.commit(Command::Compact { version }, actor, deadline).await {
             Err(status) if status == Status::COMPACTED => self.quorum().catch_up(deadline).await?,
             outcome => return outcome,
         }
@@ -142,10 +142,10 @@ impl NodeStore {
     async fn execute_in_block(
         &self,
         transaction: Transaction,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
-        let write = self.leader.begin(Command::Transaction(transaction), user, deadline);
+        let write = self.leader.begin(Command::Transaction(transaction), actor, deadline);
         let give_up = Instant::now() + OUTAGE_TIMEOUT;
         let block = self.blocks.join(write.proposal(), deadline.min(give_up));
         let answer = write.ticket.answer().await;
@@ -174,7 +174,7 @@ impl NodeStore {
     async fn execute_alone(
         &self,
         command: Command,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
         // A large transaction can itself keep the node behind for seconds.
@@ -185,16 +185,16 @@ impl NodeStore {
         let execute = async move {
             self.require_history(deadline).await?;
             match command {
-                Command::Compact { version } => Box::pin(self.compact(version, user, deadline)).await,
+                Command::Compact { version } => Box::pin(self.compact(version, actor, deadline)).await,
                 Command::Transaction(mut transaction) => {
                     for step in &mut transaction.steps {
                         if let Step::RequireVersion { version } = step {
                             *version = Box::pin(self.required_version(*version, deadline)).await?;
                         }
                     }
-                    self.commit(Command::Transaction(transaction), user, deadline).await
+                    self.commit(Command::Transaction(transaction), actor, deadline).await
                 }
-                command => self.commit(command, user, deadline).await,
+                command => self.commit(command, actor, deadline).await,
             }
         };
         self.quorum().unless_cut_off(patience, Status::OUTCOME_UNKNOWN, execute).await
@@ -203,10 +203,10 @@ impl NodeStore {
     async fn commit(
         &self,
         command: Command,
-        user: Option<Identity>,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
-        self.leader.commit(self.leader.begin(command, user, deadline), None).await
+        self.leader.commit(self.leader.begin(command, actor, deadline), None).await
     }
 }
 
@@ -229,31 +229,21 @@ impl Store for NodeStore {
         revision_at(&self.node, version)
     }
 
-    fn execute(
-        &self,
-        command: Command,
-        user: Option<Identity>,
-        deadline: Instant,
-    ) -> Pending<'_, CommandResult> {
+    fn execute(&self, command: Command, actor: Actor, deadline: Instant) -> Pending<'_, CommandResult> {
         self.node.load.add_requests(1);
         match command {
             Command::Transaction(transaction) if Block::admits(&transaction) && self.takes_blocks() => {
-                Box::pin(self.execute_in_block(transaction, user, deadline))
+                Box::pin(self.execute_in_block(transaction, actor, deadline))
             }
-            command => Box::pin(self.execute_alone(command, user, deadline)),
+            command => Box::pin(self.execute_alone(command, actor, deadline)),
         }
     }
 
-    fn leases(
-        &self,
-        query: LeaseQuery,
-        user: Option<Identity>,
-        deadline: Instant,
-    ) -> Pending<'_, LeaseAnswer> {
+    fn leases(&self, query: LeaseQuery, actor: Actor, deadline: Instant) -> Pending<'_, LeaseAnswer> {
         Box::pin(self.quorum().unless_cut_off(
             OUTAGE_TIMEOUT,
             Status::TIMED_OUT,
-            self.leader.leases(query, user, deadline),
+            self.leader.leases(query, actor, deadline),
         ))
     }
 

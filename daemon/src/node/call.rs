@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::{Change, ChangeRequest};
@@ -16,9 +16,8 @@ use super::ReplyTo;
 #[derive(Debug)]
 pub(crate) struct LeaderCall {
     pub(crate) operation: LeaderOperation,
-    /// The user whose rights the leader checks. Without one, the node that received the request has checked it,
-    /// as it always does for requests about members.
-    pub(crate) user: Option<Identity>,
+    /// The author, whom the leader judges.
+    pub(crate) actor: Actor,
     pub(crate) deadline: Instant,
     pub(crate) arrival: Arrival,
     pub(crate) reply: ReplyTo,

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use quorumkv_node::AddressBook;
 use quorumkv_node::frames::{Reader, Writer};
 use quorumkv_protocol::client::NodeRole;
-use quorumkv_protocol::hello::{Role, TRANSACTIONS, VERSIONS};
+use quorumkv_protocol::hello::{Role, VERSIONS};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_replica::{Status, is_outdated};
@@ -209,13 +209,12 @@ impl Topology {
         if protocol >= VERSIONS.highest {
             older_peers.remove(&node);
         } else if older_peers.insert(node, protocol).is_none() {
-            let lacks = if protocol < TRANSACTIONS {
-                "transactions, leases or history"
-            } else {
-                "large transactions or values"
-            };
             let member = self.address_of(node).unwrap_or_else(|| node.to_string());
-            tracing::info!(member, protocol, "member is not upgraded: it supports no {lacks}");
+            tracing::info!(
+                member,
+                protocol,
+                "member is not upgraded, so the cluster stays at its protocol version"
+            );
         }
     }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::access::Row;
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::KeyMeta;
@@ -12,7 +13,6 @@ use quorumkv_state::{Record, Staging, State};
 use super::RecoverError;
 use super::new::Inheritance;
 use super::progress::Progress;
-use super::sizes::Sizes;
 
 /// The epoch of all loaded keys. It has no leader, and precedes the first epoch of the new cluster.
 pub(super) const EPOCH: Epoch = Epoch::new(1, NodeId::new(0));
@@ -80,10 +80,9 @@ pub(super) fn inheritance(
     history: Option<Retention>,
     skipped_to: Version,
     leases: Vec<Lease>,
-    sizes: &Sizes,
 ) -> Inheritance {
     let settings =
-        Some(ClusterSettings { protocol: sizes.protocol(), history, ..ClusterSettings::default() });
+        Some(ClusterSettings { protocol: VERSIONS.highest, history, ..ClusterSettings::default() });
     Inheritance {
         epoch: EPOCH.counter(),
         skipped_to,

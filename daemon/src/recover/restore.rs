@@ -122,7 +122,7 @@ impl Backup {
                     }
                     let history = summary.header.settings.and_then(|settings| settings.history);
                     loader.install()?;
-                    let mut inheritance = loader::inheritance(history, skipped_to, leases, &self.sizes);
+                    let mut inheritance = loader::inheritance(history, skipped_to, leases);
                     if with_users && summary.header.requires_login {
                         self.is_closed = true;
                         inheritance.access.push(CLOSED);

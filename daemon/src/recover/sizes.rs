@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use quorumkv_protocol::Limit;
-use quorumkv_protocol::hello::{LARGE_ENTRIES, TRANSACTIONS};
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_records::text::shortened;
 
@@ -17,17 +15,14 @@ pub(super) struct Sizes {
     has_more: bool,
     /// The longest key with its value.
     largest: usize,
-    /// Whether earlier releases cannot hold one of the values.
-    has_large_value: bool,
 }
 
 impl Sizes {
     pub(super) const fn above(limit: usize) -> Self {
-        Self { limit, named: BTreeSet::new(), has_more: false, largest: 0, has_large_value: false }
+        Self { limit, named: BTreeSet::new(), has_more: false, largest: 0 }
     }
 
     pub(super) fn add(&mut self, item: &KeyValue) {
-        self.has_large_value |= Limit::ValueBytes.check(item.value.len()).is_err();
         let size = item.key.len() + item.value.len();
         if size > self.limit {
             self.largest = self.largest.max(size);
@@ -37,11 +32,6 @@ impl Sizes {
                 self.has_more = true;
             }
         }
-    }
-
-    /// The version of the protocol that all members need.
-    pub(super) const fn protocol(&self) -> u16 {
-        if self.has_large_value { LARGE_ENTRIES } else { TRANSACTIONS }
     }
 
     pub(super) fn warning(&self) -> Option<String> {
@@ -66,15 +56,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_values_are_named_and_keep_earlier_releases_out() {
+    fn large_values_are_named() {
         let mut sizes = Sizes::above(100);
         let mut add = |key: &'static str, length| {
             sizes.add(&KeyMeta::default().item(key.into(), vec![0; length].into(), Version::new(1)));
-            (sizes.protocol(), sizes.warning().unwrap_or_default())
+            sizes.warning().unwrap_or_default()
         };
-        assert_eq!(add("a", 99), (TRANSACTIONS, String::new()));
-        assert_eq!(add("b", 8 << 20).0, TRANSACTIONS);
-        let (protocol, warning) = add("c", (8 << 20) + 1);
-        assert!(protocol == LARGE_ENTRIES && warning.ends_with("9437184 or more: b, c"), "{warning}");
+        assert_eq!(add("a", 99), "");
+        add("b", 8 << 20);
+        let warning = add("c", (8 << 20) + 1);
+        assert!(warning.ends_with("9437184 or more: b, c"), "{warning}");
     }
 }

@@ -3,6 +3,7 @@
 use quorumkv_node::greeting::{Denial, Greeting};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::hello::Role;
 use quorumkv_protocol::login::{Credentials, LOGINS, ScramMessage};
 use quorumkv_secure::scram::{ClientFirst, Hash, ScramError, Server};
 use quorumkv_secure::{Caller, Login, LoginError, Mode};
@@ -15,20 +16,24 @@ const UNBOUND: &str = "a login over TLS has to be bound to its connection by tls
 
 /// Authenticates a client.
 pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result<Principal, Denial> {
-    let mode = node.users.login_mode();
-    if mode != Mode::Off
-        && greeting.version() >= LOGINS
+    if greeting.version() >= LOGINS
         && let Some(Credentials::Scram { first }) = greeting.credentials()?
+        && node.users.has_logins().await
     {
         return scram(node, greeting, &first).await;
     }
-    match (&greeting.caller, mode) {
-        (caller @ (Caller::Anonymous | Caller::Unlisted(_)), _) if !node.users.admits_anonymous() => {
+    let mode = node.users.login_mode();
+    // On etcd's peer port, a certificate only admits a connection.
+    let caller = if node.security.policy().is_some() { &Caller::Anonymous } else { &greeting.caller };
+    match (caller, mode) {
+        (Caller::Anonymous | Caller::Unlisted(_), Mode::Require)
+            if !is_node_without_login(node, greeting.role()) =>
+        {
             return Err(Denial::NotPermitted(caller.why_no_user().unwrap_or(LOGIN_REQUIRED).to_owned()));
         }
         (Caller::Node(_) | Caller::Anonymous | Caller::Unlisted(_), _) | (Caller::User(_), Mode::Off) => {}
         (Caller::User(certificate), Mode::Allow | Mode::Require) => {
-            if let Some(reason) = greeting.caller.why_no_user() {
+            if let Some(reason) = caller.why_no_user() {
                 return Err(Denial::NotPermitted(reason.to_owned()));
             }
             let login = Login {
@@ -43,7 +48,14 @@ pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result
             }
         }
     }
-    Ok(node.users.principal_of(&greeting.caller))
+    Ok(node.users.principal_of(caller))
+}
+
+/// Whether a client calls itself a node, on a port where that is all a node can do. Such a port admits anybody as a
+/// member anyway. The name keeps kvctl and the client library from what only nodes need.
+pub(super) fn is_node_without_login(node: &Node, role: &Role) -> bool {
+    let is_kvd = |name: &str| name.split([' ', '\'', ',']).next() == Some("kvd");
+    node.users.admits_nodes_without_login() && matches!(role, Role::Client { name } if is_kvd(name))
 }
 
 /// Runs SCRAM-SHA-256. An unknown name gets a challenge too, so that the exchange does not tell who exists.

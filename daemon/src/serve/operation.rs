@@ -4,12 +4,12 @@
 //! forwarder converts one back.
 
 use bytes::Bytes;
-use quorumkv_protocol::access::{Identity, UserRequest};
+use quorumkv_protocol::access::{Actor, ForwardedRequest, UserRequest};
 use quorumkv_protocol::block::Block;
 use quorumkv_protocol::client::{Consistency, Failure, Request, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
-use quorumkv_protocol::hello::{BLOCKS, TRANSACTIONS};
+use quorumkv_protocol::hello::{ACTORS, BLOCKS, TRANSACTIONS};
 use quorumkv_protocol::{ErrorCode, Version};
 
 use super::queries::Read;
@@ -112,31 +112,37 @@ impl Operation {
     }
 }
 
-/// The request that forwards an operation, in the oldest form that can carry it.
-pub(super) fn encode(operation: LeaderOperation, user: Option<Identity>) -> AnyRequest {
+/// The request that forwards an operation to a leader with this protocol version.
+pub(super) fn encode(operation: LeaderOperation, actor: Actor, protocol: u16) -> AnyRequest {
     let request = match operation {
         LeaderOperation::Command(CommandRequest {
             request,
             floor,
             since,
             command: Command::Write(write),
-        }) => UserRequest::Write(WriteRequest { request, floor, since, write }),
-        LeaderOperation::Command(request) => UserRequest::Command(request),
-        LeaderOperation::Lease(query) => UserRequest::Lease(query),
-        LeaderOperation::Block(requests) => return ExtensionRequest::Block(Block { user, requests }).into(),
+        }) => ForwardedRequest::Single(UserRequest::Write(WriteRequest { request, floor, since, write })),
+        LeaderOperation::Command(request) => ForwardedRequest::Single(UserRequest::Command(request)),
+        LeaderOperation::Lease(query) => ForwardedRequest::Single(UserRequest::Lease(query)),
+        LeaderOperation::Block(requests) => ForwardedRequest::Block(requests),
+        LeaderOperation::Change { request, dry_run } => ForwardedRequest::Change { request, dry_run },
         LeaderOperation::Members => return Request::Members.into(),
-        LeaderOperation::Change { request, dry_run } => return Request::Change { request, dry_run }.into(),
     };
-    match user {
-        Some(user) => ExtensionRequest::As { user, request }.into(),
-        None => request.into(),
+    if protocol >= ACTORS {
+        return ExtensionRequest::Forwarded { actor, request }.into();
+    }
+    match (request, actor.identity().cloned()) {
+        (ForwardedRequest::Single(request), Some(user)) => ExtensionRequest::As { user, request }.into(),
+        (ForwardedRequest::Block(requests), user) => ExtensionRequest::Block(Block { user, requests }).into(),
+        (request, _) => request.into(),
     }
 }
 
 /// The protocol version that a leader needs for the result of [`encode`]; zero for any.
-pub(super) fn required_protocol(operation: &LeaderOperation, user: Option<&Identity>) -> u16 {
+pub(super) fn required_protocol(operation: &LeaderOperation, actor: &Actor) -> u16 {
     match operation {
-        LeaderOperation::Command(request) if user.is_some() => request.command.protocol().max(TRANSACTIONS),
+        LeaderOperation::Command(request) if actor.identity().is_some() => {
+            request.command.protocol().max(TRANSACTIONS)
+        }
         LeaderOperation::Command(request) => request.command.protocol(),
         LeaderOperation::Block(_) => BLOCKS,
         LeaderOperation::Lease(_) => TRANSACTIONS,
@@ -182,11 +188,17 @@ mod tests {
             else {
                 panic!("not for the leader: {request:?}")
             };
-            assert_eq!(required_protocol(&operation, None), protocol);
-            assert_eq!(required_protocol(&operation, Some(&user)), TRANSACTIONS);
-            assert_eq!(encode(detach(operation.clone()), None), request.clone().into());
-            let as_user = ExtensionRequest::As { user: user.clone(), request };
-            assert_eq!(encode(operation, Some(user.clone())), as_user.into());
+            let actor = Actor::from(user.clone());
+            assert_eq!(required_protocol(&operation, &Actor::Anonymous), protocol);
+            assert_eq!(required_protocol(&operation, &actor), TRANSACTIONS);
+            assert_eq!(encode(detach(operation.clone()), Actor::Anonymous, BLOCKS), request.clone().into());
+            let as_user = ExtensionRequest::As { user: user.clone(), request: request.clone() };
+            assert_eq!(encode(operation.clone(), actor.clone(), BLOCKS), as_user.into());
+            for actor in [actor, Actor::Anonymous, Actor::Node] {
+                let request = ForwardedRequest::Single(request.clone());
+                let forwarded = ExtensionRequest::Forwarded { actor: actor.clone(), request };
+                assert_eq!(encode(operation.clone(), actor, ACTORS), forwarded.into());
+            }
         }
     }
 }

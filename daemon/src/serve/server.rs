@@ -86,6 +86,7 @@ impl PeerHandler for Port {
         let _counted = metrics.connected(if forwarded { "forwarder" } else { "client" });
         let (origin, version) =
             (Origin { peer: handshake.address, local: handshake.local_address }, handshake.version);
+        let is_node = login::is_node_without_login(&self.clients.node, &handshake.role);
         let principal =
             client.unwrap_or(if handshake.is_proven_node { Principal::Node } else { Principal::Anonymous });
         let (expected, node) = (handshake.unchecked_cluster, &self.clients.node);
@@ -96,7 +97,7 @@ impl PeerHandler for Port {
             Some(_) | None => Poll::Pending,
         });
         let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded, version)).await?;
-        let remote = Remote { origin, principal, forwarded, version };
+        let remote = Remote { origin, principal, forwarded, is_node, version };
         tokio::select! {
             biased;
             () = is_foreign => Err(ConnectionError::Refused("the client expects another cluster".to_owned())),

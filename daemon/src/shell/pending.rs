@@ -1,6 +1,7 @@
 //! Clients that wait for the replica, and the meaning of its responses for them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::access::{Requirement, Right};
@@ -12,10 +13,14 @@ use quorumkv_protocol::{ErrorCode, NodeId, Rejection, Version};
 use quorumkv_replica::{Reply, Token};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::node::replies::{failure, failure_of, not_upgraded};
-use crate::node::{Arrival, Node, ReplyTo, Scan, Session, not_permitted};
+use crate::node::{Arrival, Node, ReplyTo, Scan, Session, not_permitted, users_unknown};
 use crate::serve::{CUT_OFF, Replay, mark_uncertain};
+
+/// How long a get waits for this node to apply the value's entry, before its client is sent to another node.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The requests that the replica is working on.
 #[derive(Debug)]
@@ -86,10 +91,9 @@ impl Pending {
             (Reply::Written { outcome, version }, Waiting::Command { reply, arrival, replay }) => {
                 self.executed(outcome, version, arrival, replay, reply);
             }
-            (Reply::Read { value, evidence }, waiting) => match waiting.recheck() {
-                Ok(()) => waiting.respond(Response::Got(Got { value, age_ms: None, evidence })),
-                Err(refusal) => waiting.fail(refusal),
-            },
+            (Reply::Read { value, evidence }, waiting) => {
+                self.read(waiting, Got { value, age_ms: None, evidence });
+            }
             (Reply::Ready, Waiting::Scan(reply, scan)) => scan.start(&self.node, reply),
             (Reply::Ready, Waiting::Barrier(passed)) => drop(passed.send(Ok(()))),
             (Reply::Lease(answer), waiting) => waiting.respond(ExtensionResponse::Lease(answer)),
@@ -111,6 +115,21 @@ impl Pending {
                 unreachable!("the replica answered {waiting:?} with {answer:?}")
             }
         }
+    }
+
+    /// Answers a get. Its value may come from another node, and be later than a revocation that this one lacks.
+    fn read(&self, waiting: Waiting, got: Got) {
+        let version = got.value.as_ref().map_or(Version::ZERO, |value| value.version);
+        if !matches!(waiting, Waiting::Read(_, Some(_))) || self.node.freshness.has_applied(version) {
+            return waiting.answer_read(got);
+        }
+        let node = Arc::clone(&self.node);
+        self.node.tasks.spawn(async move {
+            match timeout(CATCH_UP_TIMEOUT, node.freshness.applied(version)).await {
+                Ok(()) => waiting.answer_read(got),
+                Err(_) => waiting.fail(users_unknown()),
+            }
+        });
     }
 
     /// Answers a committed command. The node that the client has contacted executes its gets.
@@ -205,9 +224,14 @@ impl Waiting {
     }
 
     /// A contested read can take long, and then shows what was written after it arrived.
-    fn recheck(&self) -> Result<(), Failure> {
-        let Self::Read(reply, Some(key)) = self else { return Ok(()) };
-        reply.session().map_or(Ok(()), |session| session.permit(&Requirement::Key(Right::Read, key)))
+    fn answer_read(self, got: Got) {
+        if let Self::Read(reply, Some(key)) = &self
+            && let Some(session) = reply.session()
+            && let Err(refusal) = session.permit(&Requirement::Key(Right::Read, key))
+        {
+            return self.fail(refusal);
+        }
+        self.respond(Response::Got(got));
     }
 
     fn fail(self, failure: Failure) {

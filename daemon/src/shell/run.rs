@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use quorumkv_kv::Keyed;
 use quorumkv_node::{Dialer, Links, Routes, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
-use quorumkv_protocol::hello::{Hello, Role};
+use quorumkv_protocol::hello::{Hello, Role, VERSIONS};
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_replica::{Input, Intake, Recovered, Replica, Settings, Timestamp};
 use quorumkv_server::signals::StopSignals;
@@ -346,6 +346,7 @@ impl Start {
             failover: self.config.failover_timeout,
             age_probe: Some(self.config.heartbeat),
             caches_only_as_leader: true,
+            protocol: VERSIONS.highest,
             ..Settings::default()
         };
         let warm_leases = WarmLeases::default();

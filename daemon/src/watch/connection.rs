@@ -166,7 +166,7 @@ impl Sender {
     /// That costs no memory for each watch, and no work for each event.
     fn check_rights(&self) -> Result<(), StreamEnd> {
         let has_changed = self.generation.is_some_and(|generation| generation != self.session.generation());
-        if mutant!(WatchOutlivesRight => false, else has_changed || self.session.is_removed()) {
+        if mutant!(WatchOutlivesRight => false, else has_changed || self.session.has_ended()) {
             return Err(StreamEnd::Unavailable("the rights of its client have changed".to_owned()));
         }
         Ok(())

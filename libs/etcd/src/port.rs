@@ -1,5 +1,6 @@
 //! The settings in which the addresses of one node may differ.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{
@@ -10,8 +11,10 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use quorumkv_secure::origin::host_of;
 
+pub use crate::login::jwt::{JwtKeys, JwtKeysError};
+
 /// The requests that an address takes. By default, all but those of other web sites.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct PortRules {
     /// Whether it serves gRPC.
     pub has_grpc: bool,
@@ -27,17 +30,20 @@ pub struct PortRules {
     pub max_streams: u32,
     /// Replaces the interval of `progress_notify`.
     pub progress_interval: Option<Duration>,
-    /// Shortens the life of tokens.
-    pub token_lifetime: Option<TokenLifetime>,
+    /// The tokens that it issues and accepts.
+    pub tokens: TokenScheme,
 }
 
-/// When a token stops being accepted for new calls.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TokenLifetime {
-    /// This long after the login.
-    Fixed(Duration),
-    /// This long after the login, or after its last use on the same connection.
-    Idle(Duration),
+/// The kind of the tokens, and when they stop being accepted for new calls.
+#[derive(Clone, Debug)]
+pub enum TokenScheme {
+    /// Simple tokens that end after an hour without a use, except on the connections that have used them. Some clients
+    /// never log in twice.
+    Lasting,
+    /// etcd's simple tokens, which end after this long without a use at the node.
+    Simple(Duration),
+    /// JSON web tokens, which end at their expiry, or with any change of the users and roles.
+    Jwt(Arc<JwtKeys>),
 }
 
 /// The origin of a page that may read a response. It is boxed, since the future of every call has room for it.
@@ -53,7 +59,7 @@ impl Default for PortRules {
             origins: Vec::new(),
             max_streams: u32::MAX,
             progress_interval: None,
-            token_lifetime: None,
+            tokens: TokenScheme::Lasting,
         }
     }
 }

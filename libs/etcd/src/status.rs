@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use quorumkv_protocol::access::Denial;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Limit, Rejection};
 use thiserror::Error;
@@ -109,6 +110,11 @@ impl Status {
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self.code, Code::PermissionDenied | Code::Unauthenticated) || *self == Self::USER_EMPTY
     }
+
+    /// Whether etcd's clients log in again after it.
+    pub(crate) fn asks_for_login(&self) -> bool {
+        [Self::USER_EMPTY, Self::INVALID_AUTH_TOKEN, Self::AUTH_OLD_REVISION].contains(self)
+    }
 }
 
 impl Code {
@@ -212,6 +218,11 @@ impl From<Failure> for Status {
             ErrorCode::DiskFull => Self::NO_SPACE,
             ErrorCode::TooLarge => Self::REQUEST_TOO_LARGE,
             ErrorCode::Corruption => Self::CORRUPT,
+            // After these two, etcd's clients log in again. The code of a failure does not tell them from the others.
+            ErrorCode::NotPermitted if failure.message == Denial::NoLogin.to_string() => Self::USER_EMPTY,
+            ErrorCode::NotPermitted if failure.message == Denial::LoginOutdated.to_string() => {
+                Self::INVALID_AUTH_TOKEN
+            }
             ErrorCode::NotPermitted => Self::PERMISSION_DENIED,
             ErrorCode::Malformed | ErrorCode::WrongCluster => {
                 Self::new(Code::Internal, format!("kvd: {}", failure.message))

@@ -1,4 +1,4 @@
-//! The leader's check of a user's rights (docs/design/access.md).
+//! The leader's check of an actor's rights (docs/design/access.md).
 //!
 //! It sees the state after the last entry of the log. A write that is permitted by an uncommitted grant follows that
 //! grant in the log, so it commits only if the grant does. A write after an uncommitted revocation is refused.
@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::LeaseId;
-use quorumkv_protocol::access::{AccessTable, Denial, Identity, Requires, Right, Rights};
+use quorumkv_protocol::access::{AccessTable, Actor, Denial, Requires, Right, Rights};
+use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::mutation::{Control, Effect, Entry};
+use quorumkv_protocol::range::Span;
 use quorumkv_replica::AuthorizationError;
 
 use crate::newest::NewestState;
@@ -20,7 +22,7 @@ use crate::state::StateView;
 /// to one lease would take quadratic time.
 const MIN_REMEMBERED_KEYS: usize = if cfg!(test) { 2 } else { 32 };
 
-/// Checks requests, and keeps what the next check needs again. It is empty until a user's first request.
+/// Checks requests, and keeps what the next check needs again. It is empty until the first request.
 #[derive(Debug, Default)]
 pub(crate) struct Authorizer {
     /// The users and roles after the last entry of the log.
@@ -30,25 +32,59 @@ pub(crate) struct Authorizer {
 }
 
 impl Authorizer {
-    /// Decides whether the user may make this request as the next entry.
+    /// The rights of an actor after the last entry of the log; `None` if no row restricts them.
+    pub(crate) fn rights<S: StateView>(
+        &mut self,
+        actor: &Actor,
+        state: &NewestState<S>,
+    ) -> Result<Option<Arc<Rights>>, Denial> {
+        let table = self.table.get_or_insert_with(|| state.access());
+        mutant!(AnonymousWriteUnchecked => if *actor == Actor::Anonymous { return Ok(None) });
+        mutant!(OldPasswordAccepted => if let Some(user) = actor.identity() { return table.rights(user).map(Some) });
+        mutant!(
+            RightsFromAppliedOnly => state.state.access().rights_of_actor(actor),
+            RecreatedUserAccepted => table.rights_of_actor(&crate::wrong::recreated(actor, table)),
+            else table.rights_of_actor(actor)
+        )
+    }
+
+    /// Decides whether the actor may make this request as the next entry.
     pub(crate) fn check<S: StateView>(
         &mut self,
-        user: &Identity,
+        actor: &Actor,
         request: &impl Requires,
         state: &NewestState<S>,
     ) -> Result<(), AuthorizationError> {
-        let table = self.table.get_or_insert_with(|| state.access());
-        let rights = mutant!(
-            RightsFromAppliedOnly => state.state.access().rights(user),
-            RecreatedUserAccepted => table.rights(&table.identity(&user.name)),
-            else table.rights(user)
-        )?;
+        let Some(rights) = self.rights(actor, state)? else { return Ok(()) };
         let leases = mutant!(
-            PrefixReversed => rights.check(&crate::wrong::ReversedPrefixes(request, table, user)),
+            PrefixReversed => rights.check(&crate::wrong::ReversedPrefixes(request, &state.access(), actor)),
             else rights.check(request)
         )?;
         mutant!(LeaseKeysUnchecked => return Ok(()));
         leases.into_iter().try_for_each(|(lease, right)| self.check_lease(lease, right, &rights, state))
+    }
+
+    /// Decides whether the actor may make a query about leases. `listed` are the leases that its answer would name.
+    ///
+    /// Whoever knows the id of a lease can use it while it has no keys. So a list needs the right to read the keys of
+    /// all its leases, as in etcd.
+    pub(crate) fn check_query<S: StateView>(
+        &mut self,
+        actor: &Actor,
+        query: &LeaseQuery,
+        mut listed: impl Iterator<Item = LeaseId>,
+        state: &NewestState<S>,
+    ) -> Result<(), AuthorizationError> {
+        self.check(actor, query, state)?;
+        let rights = self.rights(actor, state)?.filter(|rights| !rights.permits(&Span::ALL, Right::Read));
+        let Some(rights) = rights else { return Ok(()) };
+        listed.try_for_each(|lease| self.check_lease(lease, Right::Read, &rights, state)).map_err(|error| {
+            match error {
+                // That denial would tell the id.
+                AuthorizationError::Denied(_) => Denial::Keys(Right::Read).into(),
+                AuthorizationError::Unreadable => error,
+            }
+        })
     }
 
     /// The entry was appended to the log.

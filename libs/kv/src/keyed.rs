@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::access::{Actor, Denial, Requirement};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry, Mutation};
@@ -61,6 +62,14 @@ impl<S: StateView> Keyed<S> {
         self.overlay.controls().settings().unwrap_or_else(|| self.state.settings())
     }
 
+    /// Records the protocol version before any request needs it, so that none depends on a member that is down.
+    fn next_upgrade(&self, turn: &LeaderTurn) -> Option<Mutation> {
+        let settings = turn.can_upgrade.then(|| self.settings())?;
+        let controls =
+            vec![Control::Settings(ClusterSettings { protocol: turn.settings.protocol, ..settings })];
+        Some(Mutation { controls, ..Mutation::default() })
+    }
+
     fn next_compaction(&mut self, turn: &LeaderTurn) -> Option<Mutation> {
         let settings = self.settings();
         let (applied, retention) = (self.overlay.applied(), settings.history?);
@@ -80,11 +89,16 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 
     fn authorize(&mut self, proposal: &Proposal, log: &Log) -> Result<(), AuthorizationError> {
-        let Some(user) = &proposal.user else { return Ok(()) };
         let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
-        let command = &proposal.request.command;
-        mutant!(NestedBranchUnchecked => self.authorizer.check(user, &crate::wrong::WithoutNested(command), &state),
-            else self.authorizer.check(user, command, &state))
+        let (actor, command) = (&proposal.actor, &proposal.request.command);
+        mutant!(NestedBranchUnchecked => self.authorizer.check(actor, &crate::wrong::WithoutNested(command), &state),
+            else self.authorizer.check(actor, command, &state))
+    }
+
+    fn authorize_change(&mut self, actor: &Actor, log: &Log) -> Result<(), Denial> {
+        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
+        let rights = self.authorizer.rights(actor, &state)?;
+        rights.map_or(Ok(()), |rights| rights.check(&Requirement::Membership).map(drop))
     }
 
     fn evaluate(
@@ -131,8 +145,8 @@ impl<S: StateView> Machine for Keyed<S> {
         while mutation.is_none()
             && let Some(request) = self.lease_requests.pop_front()
         {
-            let user = request.user.as_ref();
-            match user.map_or(Ok(()), |user| self.authorizer.check(user, &request.query, &state)) {
+            let listed = lessor.revealed_by(&request.query);
+            match self.authorizer.check_query(&request.actor, &request.query, listed, &state) {
                 Ok(()) => mutation = lessor.on_request(request, state.next_version(), turn),
                 Err(AuthorizationError::Denied(denial)) => {
                     turn.replies.push((request.token, Reply::NotPermitted(denial)));
@@ -151,7 +165,7 @@ impl<S: StateView> Machine for Keyed<S> {
         if let Some(mutation) = &mutation {
             lessor.logged(mutation, state.next_version(), turn.now);
         }
-        Ok(mutation.or_else(|| self.next_compaction(turn)))
+        Ok(mutation.or_else(|| self.next_upgrade(turn)).or_else(|| self.next_compaction(turn)))
     }
 
     fn stepped_down(&mut self) -> Vec<Token> {

@@ -102,10 +102,19 @@ impl Lessor {
         }
     }
 
+    /// The leases whose ids a query would tell its author.
+    pub(crate) fn revealed_by(&self, query: &LeaseQuery) -> impl Iterator<Item = LeaseId> {
+        let (from, limit) = match *query {
+            LeaseQuery::List { from, limit } if limit > 1 => (from, (limit as usize).min(MAX_SCAN_ITEMS)),
+            LeaseQuery::List { .. } | LeaseQuery::Renew { .. } => (FIRST_LEASE, 0),
+        };
+        self.timers.statuses(from).take(limit).map(|status| status.id)
+    }
+
     /// Handles a query. Returns the entry that has to be logged for it, at `next_version`.
     pub(crate) fn on_request(
         &mut self,
-        LeaseRequest { token, query, deadline, .. }: LeaseRequest,
+        LeaseRequest { token, query, actor, deadline }: LeaseRequest,
         next_version: Version,
         turn: &mut LeaderTurn,
     ) -> Option<Mutation> {
@@ -119,6 +128,10 @@ impl Lessor {
                     leases.iter().filter_map(|&id| self.timers.renew(id, turn.now)).collect();
                 let leases = leases.iter().filter_map(|&id| self.timers.status(id)).collect();
                 (LeaseAnswer { leases, more: false }, renewed)
+            }
+            // This is how clients ask for one lease. The next one is none of their business.
+            LeaseQuery::List { from, limit: 1 } if actor.identity().is_some() => {
+                (LeaseAnswer { leases: Vec::from_iter(self.timers.status(from)), more: false }, Vec::new())
             }
             LeaseQuery::List { from, limit } => {
                 let mut all = self.timers.statuses(from);

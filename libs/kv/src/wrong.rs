@@ -1,22 +1,17 @@
 //! Requirements that only deliberate bugs state.
 
-use quorumkv_protocol::access::{
-    AccessTable, Denial, Identity, Require, Requirement, Requires, Right, Scope,
-};
+use quorumkv_protocol::access::{AccessTable, Actor, Denial, Require, Requirement, Requires, Right, Scope};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::transaction::Step;
 
 /// A request that needs no right on a key with which one of the user's prefixes begins.
-pub(crate) struct ReversedPrefixes<'a, R>(
-    pub(crate) &'a R,
-    pub(crate) &'a AccessTable,
-    pub(crate) &'a Identity,
-);
+pub(crate) struct ReversedPrefixes<'a, R>(pub(crate) &'a R, pub(crate) &'a AccessTable, pub(crate) &'a Actor);
 
 impl<R: Requires> Requires for ReversedPrefixes<'_, R> {
     fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
         let Self(request, table, user) = self;
-        let roles = table.user(&user.name).into_iter().flat_map(|user| &user.roles);
+        let user = user.identity().and_then(|user| table.user(&user.name));
+        let roles = user.into_iter().flat_map(|user| &user.roles);
         let grants: Vec<_> =
             roles.filter_map(|role| table.role(role)).flat_map(|role| &role.grants).collect();
         let is_covered = |key: &[u8]| {
@@ -48,5 +43,15 @@ impl Requires for WithoutNested<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// The actor, as if it had logged in as the present user of its name.
+pub(crate) fn recreated(actor: &Actor, table: &AccessTable) -> Actor {
+    match actor {
+        Actor::User { identity, stamp } => {
+            Actor::User { identity: table.identity(&identity.name), stamp: *stamp }
+        }
+        Actor::Anonymous | Actor::Node => actor.clone(),
     }
 }

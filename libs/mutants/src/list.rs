@@ -280,6 +280,10 @@ mutants! {
     LeaseKeysUnchecked,
     /// A user that was removed and created again is taken for the same user.
     RecreatedUserAccepted,
+    /// The leader accepts a write whose login rests on a former password.
+    OldPasswordAccepted,
+    /// The leader accepts a write without a login after `auth enable`.
+    AnonymousWriteUnchecked,
     /// A change of users or roles is made without comparing versions.
     AccessSetWithoutComparing,
     /// A role that is removed stays with its users.

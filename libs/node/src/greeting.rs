@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::hello::{Hello, HelloReply, negotiate};
+use quorumkv_protocol::hello::{Hello, HelloReply, Role, negotiate};
 use quorumkv_protocol::login::{AnyHelloReply, Credentials, LoginProof, LoginReply, ScramMessage};
 use quorumkv_secure::scram::Binding;
 use quorumkv_secure::{AcceptError, Caller, PLAIN_REFUSED, Security, Stream, alpn};
@@ -115,6 +115,12 @@ impl Greeting {
     pub(crate) fn claimed_address(&self) -> Result<Option<String>, Denial> {
         let credentials = if self.is_tls { self.credentials()? } else { None };
         Ok(if let Some(Credentials::Node { address }) = credentials { Some(address) } else { None })
+    }
+
+    /// The purpose that the other side has stated.
+    #[must_use]
+    pub const fn role(&self) -> &Role {
+        &self.hello.role
     }
 
     /// Sends the challenge of a login, and receives the proof.

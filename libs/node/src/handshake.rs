@@ -184,7 +184,7 @@ impl<H: PeerHandler> PeerListener<H> {
         greeting.check_tls()?;
         let member_addresses = match greeting.hello.role {
             Role::Peer { node } | Role::Forwarder { node } => self.handler.address_book().addresses_of(node),
-            // Clients have a port of their own, whose rules they must not evade here.
+            // The rules of etcd's peer port hold for clients too.
             Role::Client { .. } if self.handler.security().policy().is_some() => Vec::new(),
             Role::Client { .. } => match self.handler.admit_client(greeting).await? {
                 Some(admitted) => return Ok(Identified::Client(admitted)),
@@ -204,7 +204,14 @@ impl<H: PeerHandler> PeerListener<H> {
             }
             None => admit(claim, security.tls(), security.login()),
         };
-        admission.map(Identified::Node).map_err(|error| Denial::NotPermitted(error.to_string()))
+        let admission = admission.map_err(|error| Denial::NotPermitted(error.to_string()))?;
+        if security.policy().is_some()
+            && matches!(greeting.hello.role, Role::Client { .. })
+            && let Some(admitted) = self.handler.admit_client(greeting).await?
+        {
+            return Ok(Identified::Client(admitted));
+        }
+        Ok(Identified::Node(admission))
     }
 
     fn mismatch(&self, address: SocketAddr, error: HelloError) -> Denial {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::ChangeRequest;
@@ -80,8 +80,8 @@ pub enum Input<P = Mutation, R = Proposal> {
         token: Token,
         /// The [valid](LeaseQuery::validate) query.
         query: LeaseQuery,
-        /// The user whose rights it needs, as in a [`Proposal`].
-        user: Option<Identity>,
+        /// Its author.
+        actor: Actor,
         /// When the client stops waiting.
         deadline: Timestamp,
     },
@@ -265,6 +265,8 @@ pub struct Settings {
     pub compaction_check: Duration,
     /// A history of at most this size is not dropped for lack of space, since that would free too little.
     pub negligible_history_bytes: u64,
+    /// The protocol version that a leader enables as soon as every member has offered it; zero for none.
+    pub protocol: u16,
 }
 
 impl Default for Settings {
@@ -296,6 +298,7 @@ impl Default for Settings {
             lease_keys_per_entry: MAX_EFFECTS,
             compaction_check: Duration::from_secs(1),
             negligible_history_bytes: 16 << 20,
+            protocol: 0,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::fmt;
 
-use quorumkv_protocol::access::{Denial, Identity};
+use quorumkv_protocol::access::{Actor, Denial};
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::Configuration;
@@ -67,6 +67,14 @@ pub trait Machine {
         _request: &Self::Request,
         _log: &Log<Self::Payload>,
     ) -> Result<(), AuthorizationError> {
+        Ok(())
+    }
+
+    /// As [`authorize`](Self::authorize), for a change of the members.
+    ///
+    /// # Errors
+    /// The reason for which the actor may not make one.
+    fn authorize_change(&mut self, _actor: &Actor, _log: &Log<Self::Payload>) -> Result<(), Denial> {
         Ok(())
     }
 
@@ -180,6 +188,8 @@ pub struct LeaderTurn<'a> {
     pub has_capacity: bool,
     /// Whether the disks of so many voters are nearly full that the others are no quorum.
     pub is_disk_full: bool,
+    /// Whether every member has offered [`Settings::protocol`], and the log does not say so yet.
+    pub can_upgrade: bool,
     /// The settings of the replica.
     pub settings: &'a Settings,
     /// Receives the answers to clients.
@@ -195,8 +205,8 @@ pub struct LeaseRequest {
     pub token: Token,
     /// The [valid](LeaseQuery::validate) query.
     pub query: LeaseQuery,
-    /// The user whose rights it needs, as in a [`Proposal`](crate::Proposal).
-    pub user: Option<Identity>,
+    /// Its author.
+    pub actor: Actor,
     /// When the client stops waiting.
     pub deadline: Timestamp,
 }

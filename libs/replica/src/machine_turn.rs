@@ -1,4 +1,5 @@
-//! Gives the leader's machine a turn for the work that no write causes: lease requests, expiries, compactions.
+//! Gives the leader's machine a turn for the work that no write causes: lease requests, expiries, compactions
+//! and upgrades.
 
 use crate::core::Core;
 use crate::effects::Damage;
@@ -23,6 +24,7 @@ impl Leader {
                 committed: core.committed,
                 has_capacity: logged < MAX_ENTRIES_PER_TURN && !core.is_full(),
                 is_disk_full,
+                can_upgrade: core.can_upgrade(),
                 settings: &core.settings,
                 replies: &mut core.out.effects.replies,
                 unconfirmed: None,

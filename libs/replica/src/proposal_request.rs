@@ -39,6 +39,6 @@ impl Request for Proposal {
         let CommandRequest { request, floor, since, command: Command::Write(write) } = self.request else {
             return self;
         };
-        Self { request: WriteRequest { request, floor, since, write }.detached().into(), user: self.user }
+        Self { request: WriteRequest { request, floor, since, write }.detached().into(), actor: self.actor }
     }
 }

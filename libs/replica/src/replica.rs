@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::access::{Actor, Denial};
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::{ChangeRequest, Refusal};
 use quorumkv_protocol::peer::{
@@ -117,8 +118,8 @@ impl<M: Machine> Replica<M> {
             Input::OnlyCopies => self.core.restored_from_copies = true,
             Input::DiskFull(full) => self.core.disk_full = full,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
-            Input::Lease { token, query, user, deadline } => {
-                self.lease_request(LeaseRequest { token, query, user, deadline });
+            Input::Lease { token, query, actor, deadline } => {
+                self.lease_request(LeaseRequest { token, query, actor, deadline });
             }
             Input::Change { token, request, dry_run, deadline } => {
                 self.change(token, &request, dry_run, deadline);
@@ -187,6 +188,14 @@ impl<M: Machine> Replica<M> {
     /// Whether the backlog of unapplied entries is within its limit. [`Self::propose`] does not check this.
     pub const fn has_capacity(&self) -> bool {
         !self.core.is_full()
+    }
+
+    /// Checks that an actor may change the members after everything in the log, committed or not.
+    ///
+    /// # Errors
+    /// The reason for which it may not.
+    pub fn authorize_change(&mut self, actor: &Actor) -> Result<(), Denial> {
+        self.core.machine.authorize_change(actor, &self.core.log)
     }
 
     /// The state machine.

@@ -38,6 +38,12 @@ impl<M: Machine> Core<M> {
         below.into_iter().collect()
     }
 
+    /// Whether the log lacks this node's protocol version, although every member has offered it.
+    pub(crate) fn can_upgrade(&self) -> bool {
+        let protocol = self.settings.protocol;
+        protocol > self.machine.protocol() && self.members_below(protocol).is_empty()
+    }
+
     /// Whether a peer is known to be unable to read the log. It gets neither entries nor snapshots.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
         let spoken = self.peer_protocols.get(&node).copied();

@@ -159,6 +159,10 @@ impl State {
         };
         let number = match state_dir.current()? {
             Some((format::VERSION, number)) => number,
+            // From now on, the node offers a protocol version that the earlier release lacks, and must not go back.
+            Some((format::OLDEST_NATIVE_VERSION.., number)) => {
+                state_dir.set_current(number).map(|()| number)?
+            }
             Some((_, number)) => legacy::convert(&state_dir, number, options, &space)?,
             None => {
                 make_room();

@@ -12,7 +12,7 @@ use quorumkv_server::data_dir::is_system_entry;
 use quorumkv_tables::{FileSystem, Lock};
 
 use crate::error::OpenStateError;
-use crate::format::{OLDEST_VERSION, VERSION};
+use crate::format::{OLDEST_NATIVE_VERSION, OLDEST_VERSION, VERSION};
 
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
@@ -191,10 +191,10 @@ pub(crate) fn disk_bytes(path: &Path) -> io::Result<u64> {
     Ok(total)
 }
 
-/// Whether `CURRENT` in this directory names a database of an earlier format.
+/// Whether `CURRENT` in this directory names a database that has to be converted.
 pub(crate) fn is_legacy(path: &Path) -> bool {
     let current = fs::read_to_string(path.join(CURRENT)).ok().and_then(|text| parse_current(&text).ok());
-    current.is_some_and(|(format, number)| format != VERSION && number != NONE)
+    current.is_some_and(|(format, number)| format < OLDEST_NATIVE_VERSION && number != NONE)
 }
 
 /// The content of `CURRENT` for this database.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Record, Row, RowKey};
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
+use crate::hello::TRANSACTIONS;
 use crate::ids::Version;
 use crate::rejection::{Limit, Rejection};
 
@@ -62,6 +63,17 @@ impl AccessChange {
             }
         }
         Limit::AccessBytes.check(self.size())
+    }
+
+    /// The [protocol version](Record::protocol) that a node needs to read its entry. A removal needs none of its
+    /// own, because it is logged only if its row exists.
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        let protocol = |edit: &Edit| match &edit.action {
+            Action::Put(record) => record.protocol(),
+            Action::Remove(_) => TRANSACTIONS,
+        };
+        self.edits.iter().map(protocol).fold(TRANSACTIONS, u16::max)
     }
 
     /// The [size](Record::size) of the records that it puts.

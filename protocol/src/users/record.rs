@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
+use crate::hello::{ANY_NAMES, TRANSACTIONS};
 use crate::ids::Version;
 use crate::range::Span;
 use crate::rejection::{Limit, Rejection};
@@ -14,7 +15,8 @@ use crate::rejection::{Limit, Rejection};
 /// The role that always makes its users administrators, as in etcd. It needs no row.
 pub const ROOT_ROLE: &str = "root";
 
-const MAX_NAME_LENGTH: usize = 64;
+/// A login has to fit into what a node reads from a stranger.
+const MAX_NAME_LENGTH: usize = 4096;
 
 /// The maximum length of a verifier or a token key, in bytes.
 const MAX_HIDDEN_LENGTH: usize = 1024;
@@ -25,11 +27,15 @@ const ROW_OVERHEAD: usize = 192;
 const GRANT_OVERHEAD: usize = 96;
 const ROLE_NAME_OVERHEAD: usize = 32;
 
-/// Whether this can name a user or a role: 1 to 64 ASCII letters, digits and `._-@`.
+/// Whether this can name a user or a role: any text of 1 to 4,096 bytes.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     (1..=MAX_NAME_LENGTH).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte))
+}
+
+/// Whether protocol version 5 has this name.
+fn is_plain_name(name: &str) -> bool {
+    name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte))
 }
 
 /// Text that must not appear in logs. This crate does not interpret it.
@@ -227,6 +233,20 @@ impl Record {
             }
         };
         ROW_OVERHEAD + content
+    }
+
+    /// The protocol version that a node needs to read it. Before [`ANY_NAMES`], a name has at most 64 ASCII letters,
+    /// digits and `._-@`, a user 64 roles, and a role 1,024 grants.
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        let is_plain = match self {
+            Self::Settings(_) => true,
+            Self::Role(Role { name, grants, .. }) => is_plain_name(name) && grants.len() <= 1024,
+            Self::User(User { name, roles, .. }) => {
+                is_plain_name(name) && roles.len() <= 64 && roles.iter().all(|role| is_plain_name(role))
+            }
+        };
+        if is_plain { TRANSACTIONS } else { ANY_NAMES }
     }
 
     /// Checks everything that does not depend on other rows.

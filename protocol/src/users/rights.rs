@@ -49,6 +49,12 @@ pub enum Denial {
     /// The user was removed, and perhaps created again, since the login.
     #[error("this user was removed after the login: log in again with current credentials")]
     UserRemoved,
+    /// The password or the token of the login is no longer valid.
+    #[error("the password or token of this login is no longer valid: log in again with current credentials")]
+    LoginOutdated,
+    /// The caller is anonymous, and logins are mandatory.
+    #[error("this cluster requires a login: give kvctl --secure DIR, or --user and --secret-file")]
+    NoLogin,
 }
 
 /// The rights of a caller.

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
+use super::actor::Actor;
 use super::change::RowChange;
 use super::record::{AccessSettings, Grant, ROOT_ROLE, Record, Role, Row, RowKey, Scope, User};
 use super::report::{Proof, Whoami};
@@ -141,6 +142,24 @@ impl AccessTable {
             }
             None if !is_pinned => Ok(Arc::new(Rights::none())),
             Some(_) | None => Err(Denial::UserRemoved),
+        }
+    }
+
+    /// The rights of an actor; `None` if no row restricts them.
+    ///
+    /// # Errors
+    /// The actor's login has ended, or it needs one.
+    pub fn rights_of_actor(&self, actor: &Actor) -> Result<Option<Arc<Rights>>, Denial> {
+        match actor {
+            Actor::Anonymous if self.settings().is_some_and(|settings| settings.auth_enabled) => {
+                Err(Denial::NoLogin)
+            }
+            Actor::Anonymous | Actor::Node => Ok(None),
+            Actor::User { identity, stamp } => {
+                let rights = self.rights(identity)?;
+                let is_current = stamp.is_none_or(|stamp| stamp.is_current(self, &identity.name));
+                if is_current { Ok(Some(rights)) } else { Err(Denial::LoginOutdated) }
+            }
         }
     }
 

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{
-    AccessChange, AccessRows, AccessSettings, Edit, Grant, Hidden, Identity, Proof, Record, Role, Row,
-    RowChange, RowKey, Scope, SecurityMode, SecurityStatus, User, UserRequest, Whoami,
+    AccessChange, AccessRows, AccessSettings, Actor, Edit, ForwardedRequest, Grant, Hidden, Identity, Proof,
+    Record, Role, Row, RowChange, RowKey, Scope, SecurityMode, SecurityStatus, Stamp, User, UserRequest,
+    Whoami,
 };
+use quorumkv_protocol::client::Request;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
@@ -91,4 +93,25 @@ pub(super) fn responses() -> Vec<ExtensionResponse> {
             has_users: true,
         }),
     ]
+}
+
+/// Each actor and each kind of request.
+pub(crate) fn forwarded_requests() -> Vec<ExtensionRequest> {
+    let user = |stamp| Actor::User { identity: Identity { name: "web".into(), created: CREATED }, stamp };
+    let actors = [
+        Actor::Node,
+        Actor::Anonymous,
+        user(None),
+        user(Some(Stamp::Password(7))),
+        user(Some(Stamp::Token(7))),
+    ];
+    let change = super::requests().into_iter().find_map(|request| match request {
+        Request::Change { request, dry_run } => Some(ForwardedRequest::Change { request, dry_run }),
+        _ => None,
+    });
+    let singles = user_requests().into_iter().map(ForwardedRequest::Single);
+    let requests =
+        change.into_iter().chain([ForwardedRequest::Block(super::block::block().requests)]).chain(singles);
+    let forwarded = |(request, actor)| ExtensionRequest::Forwarded { actor, request };
+    requests.zip(actors.into_iter().cycle()).map(forwarded).collect()
 }

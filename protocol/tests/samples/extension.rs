@@ -36,6 +36,7 @@ pub(crate) fn requests() -> Vec<ExtensionRequest> {
     requests.extend(super::access::requests());
     requests.push(ExtensionRequest::Block(super::block::block()));
     requests.push(ExtensionRequest::CommitTimes(vec![Version::new(300)]));
+    requests.extend(super::access::forwarded_requests());
     requests
 }
 

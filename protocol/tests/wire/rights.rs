@@ -211,7 +211,9 @@ fn each_kind_of_caller_may_make_exactly_its_requests() {
     for request in base.chain(extensions).chain(samples::version4::commands().into_iter().map(command)) {
         let is_forwarded = matches!(
             request,
-            AnyRequest::Extension(ExtensionRequest::As { .. } | ExtensionRequest::Block(_))
+            AnyRequest::Extension(
+                ExtensionRequest::As { .. } | ExtensionRequest::Block(_) | ExtensionRequest::Forwarded { .. }
+            )
         );
         // A node, a user without rights, one with all keys, an operator, an anonymous caller, an administrator.
         let expected = match request.operation() {

@@ -81,8 +81,19 @@ fn verifiers_are_not_printed_and_the_token_key_is_not_exported() {
 }
 
 #[test]
+fn any_name_is_valid_and_needs_version_6_unless_it_is_plain() {
+    let long = "n".repeat(4096);
+    for (name, protocol) in [("A.z_0-9@", 4), ("a/b", 6), ("system:a b", 6), ("\0é", 6), (&long, 6)] {
+        for record in [Record::User(User::new(name)), Record::Role(Role::new(name)), user(&[name])] {
+            assert_eq!(record.protocol(), protocol, "{name:?}");
+            assert_eq!(validate([record]), Ok(()), "{name:?}");
+        }
+    }
+}
+
+#[test]
 fn invalid_changes_are_rejected() {
-    for name in ["", "a/b", "\0", "a b", "é", &"n".repeat(65), &"n".repeat(10_000)] {
+    for name in ["", &"n".repeat(4097)] {
         for record in [Record::User(User::new(name)), Record::Role(Role::new(name)), user(&[name])] {
             assert_eq!(validate([record]), Err(Rejection::InvalidName), "{name:?}");
         }
@@ -92,9 +103,9 @@ fn invalid_changes_are_rejected() {
     for records in [vec![user(&[]), user(&[])], vec![user(&["app", "app"])], vec![Record::User(long)]] {
         assert_eq!(validate(records), Err(Rejection::MalformedAccess));
     }
-    assert_eq!(validate([user(&["app"; 65])]), Err(Rejection::LimitExceeded(Limit::RolesPerUser)));
+    assert_eq!(validate([user(&["app"; 1025])]), Err(Rejection::LimitExceeded(Limit::RolesPerUser)));
     let empty_key = Grant { scope: Scope::Key("".into()), read: true, write: true };
-    for (count, limit) in [(1, Limit::KeyBytes), (1025, Limit::GrantsPerRole)] {
+    for (count, limit) in [(1, Limit::KeyBytes), (32_769, Limit::GrantsPerRole)] {
         let role = Role { grants: vec![empty_key.clone(); count], ..Role::new("app") };
         assert_eq!(validate([Record::Role(role)]), Err(Rejection::LimitExceeded(limit)));
     }

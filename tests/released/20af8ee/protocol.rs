@@ -60,8 +60,6 @@ traits!(protocol::access::AccessTable: Auto, Default, FromIterator<protocol::acc
 variants!(protocol::access::Action { Put { 0: protocol::access::Record }, Remove { 0: protocol::access::RowKey
     } });
 traits!(protocol::access::Action: Auto, Serde, Value);
-variants!(protocol::access::Denial { Keys { 0: protocol::access::Right }, Lease { 0: protocol::access::Right,
-    1: protocol::LeaseId }, Operate, Admin, Node, Forwarder, UserRemoved });
 traits!(protocol::access::Denial: Auto, Copy, Display, Value, error::Error);
 fields!(protocol::access::Edit { expected: protocol::Version, action: protocol::access::Action });
 function!(protocol::access::Edit::put, const fn(a: protocol::Version, b: protocol::access::Record) ->

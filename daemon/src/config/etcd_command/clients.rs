@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_etcd::port::{PortRules, TokenLifetime};
+use quorumkv_etcd::port::PortRules;
 use quorumkv_secure::Mode;
 
-use super::error::{CommandError, ensure, invalid};
+use super::error::{CommandError, invalid};
 use super::given::Given;
-use super::syntax;
+use super::tokens;
 use super::urls::Url;
 use crate::config::Endpoint;
 
 /// etcd's defaults and bounds.
-const TOKEN_LIFETIME: Duration = Duration::from_mins(5);
 const PROGRESS_INTERVAL: Duration = Duration::from_mins(10);
 const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -55,26 +54,7 @@ fn rules(given: &Given) -> Result<PortRules, CommandError> {
         origins: given.list("cors"),
         max_streams: given.number("max-concurrent-streams", 0).filter(|most| *most > 0).unwrap_or(u32::MAX),
         progress_interval: Some(interval.unwrap_or(PROGRESS_INTERVAL).max(MIN_PROGRESS_INTERVAL)),
-        token_lifetime: token_lifetime(given)?,
+        tokens: tokens::scheme(given)?,
         ..PortRules::default()
     })
-}
-
-fn token_lifetime(given: &Given) -> Result<Option<TokenLifetime>, CommandError> {
-    let options = given.list("auth-token");
-    let kind = options.first().map_or("simple", String::as_str);
-    ensure(matches!(kind, "simple" | "jwt"), "auth-token", "it must begin with simple or jwt")?;
-    if kind == "simple" {
-        let seconds = given.number("auth-token-ttl", u64::MAX).filter(|seconds| *seconds > 0);
-        return Ok(seconds.map(Duration::from_secs).map(TokenLifetime::Idle));
-    }
-    let option = |name: &str| options.iter().find_map(|option| option.strip_prefix(name));
-    ensure(
-        option("priv-key=").is_some(),
-        "auth-token",
-        "kvd accepts only the tokens that it has issued itself",
-    )?;
-    let lifetime = option("ttl=").map_or(Some(Duration::ZERO), syntax::duration);
-    let lifetime = lifetime.ok_or_else(|| invalid("auth-token", "ttl must be a duration such as 10m"))?;
-    Ok(Some(TokenLifetime::Fixed(if lifetime.is_zero() { TOKEN_LIFETIME } else { lifetime })))
 }

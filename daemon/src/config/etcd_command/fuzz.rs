@@ -21,7 +21,7 @@ const JOINING: &str = "--name=b --initial-cluster=a=http://a:1,b=http://b:1,b=ht
 
 const CLIENT_PORTS: &str = "--listen-client-urls=http://0.0.0.0:1,https://0.0.0.0:1 --auto-tls \
     --listen-client-http-urls=http://[::1]:2 --listen-peer-urls=http://0.0.0.0:3 --cors=* --host-whitelist=h \
-    --enable-grpc-gateway=false --max-concurrent-streams=9 --auth-token=jwt,priv-key=k,ttl=10m";
+    --enable-grpc-gateway=false --max-concurrent-streams=9 --auth-token=simple";
 
 const RESTRICTED: &str = "--listen-client-urls=https://localhost:1 --cert-file=c --key-file=k \
     --trusted-ca-file=a --client-crl-file=r --client-cert-allowed-hostname=h --tls-max-version=TLS1.2 \

@@ -21,6 +21,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tokens;
 mod tuning;
 mod urls;
 

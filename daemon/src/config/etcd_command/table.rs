@@ -128,7 +128,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: Honoured,
-        note: "They set the lifetime. Tokens have kvd's format, also with jwt",
+        note: "Simple tokens have kvd's format. Of the methods for jwt, ES512 is refused",
         flags: &[("auth-token", Text), ("auth-token-ttl", Count)],
     },
     Group {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_etcd::store::MemberChange;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::AnyResponse;
 use quorumkv_protocol::membership::{Change, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal};
@@ -22,6 +23,7 @@ impl NodeCluster {
     pub(super) async fn change_members(
         &self,
         change: MemberChange,
+        actor: Actor,
         deadline: Instant,
     ) -> Result<u64, Status> {
         let (id, change) = translate(change)?;
@@ -42,7 +44,7 @@ impl NodeCluster {
         let version = tokio::select! {
             biased;
             true = has_left => return Ok(id.get()),
-            committed = self.commit(&change, deadline) => committed?,
+            committed = self.commit(&change, &actor, deadline) => committed?,
         };
         // The response lists this node's members. The change is committed even if they do not show it in time.
         let mut backoff = Backoff::until(deadline);
@@ -76,28 +78,31 @@ impl NodeCluster {
     }
 
     /// Repeats one request until it is decided. Returns the version of its entry; zero if it needs none.
-    async fn commit(&self, change: &Change, deadline: Instant) -> Result<Version, Status> {
+    async fn commit(&self, change: &Change, actor: &Actor, deadline: Instant) -> Result<Version, Status> {
         let request = change_request(change.clone(), self.node.freshness.committed());
         let (mut backoff, mut is_uncertain) = (Backoff::until(deadline), false);
         loop {
             let operation = LeaderOperation::Change { request: request.clone(), dry_run: false };
-            let (status, is_retriable) = match self.store.leader().exchange(operation, None, deadline).await {
-                Ok(AnyResponse::Base(Response::Written(written))) => return Ok(written.version),
-                Ok(AnyResponse::Base(Response::Refused(refusal))) => match refusal {
-                    Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => (Status::TIMED_OUT, true),
-                    // The member has this address already.
-                    Refusal::AlreadyMember(_) if matches!(change, Change::Replace { .. }) => {
-                        return Ok(Version::ZERO);
+            let (status, is_retriable) =
+                match self.store.leader().exchange(operation, actor.clone(), deadline).await {
+                    Ok(AnyResponse::Base(Response::Written(written))) => return Ok(written.version),
+                    Ok(AnyResponse::Base(Response::Refused(refusal))) => match refusal {
+                        Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => {
+                            (Status::TIMED_OUT, true)
+                        }
+                        // The member has this address already.
+                        Refusal::AlreadyMember(_) if matches!(change, Change::Replace { .. }) => {
+                            return Ok(Version::ZERO);
+                        }
+                        refusal => return Err(status_of(&refusal)),
+                    },
+                    Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
+                    Err(failure) => {
+                        is_uncertain |= failure.code.certainty() == Certainty::Unknown;
+                        let is_retriable = failure.code.is_transient();
+                        (failure.into(), is_retriable)
                     }
-                    refusal => return Err(status_of(&refusal)),
-                },
-                Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
-                Err(failure) => {
-                    is_uncertain |= failure.code.certainty() == Certainty::Unknown;
-                    let is_retriable = failure.code.is_transient();
-                    (failure.into(), is_retriable)
-                }
-            };
+                };
             if !is_retriable || !backoff.pause().await {
                 return Err(if is_uncertain { Status::OUTCOME_UNKNOWN } else { status });
             }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::access::{AccessTable, Identity, Proof};
+use quorumkv_protocol::access::{AccessTable, Identity, Proof, Stamp};
 use quorumkv_protocol::client::Failure;
 use quorumkv_replica::Status;
 use quorumkv_secure::scram::{Hash, Verifier};
@@ -41,8 +41,17 @@ pub(crate) enum Principal {
 pub(crate) struct User {
     identity: Identity,
     proof: Proof,
-    /// Whether the password was that of `--users`. The login then ends when the name leaves that file.
-    is_from_file: bool,
+    /// The password that proved it, if one did. The login ends with that password.
+    password: Option<Password>,
+}
+
+/// Identifies the password of a login.
+#[derive(Clone, Debug)]
+enum Password {
+    /// That of the user's row.
+    Stored(Stamp),
+    /// That of a line in `--users`.
+    InFile(Box<Verifier>),
 }
 
 /// The verifier of a password, and the principal that a correct password proves.
@@ -70,7 +79,7 @@ pub(crate) struct Users {
 impl Principal {
     /// A user whose proof the caller has checked.
     pub(crate) const fn user(identity: Identity, proof: Proof) -> Self {
-        Self::User(User { identity, proof, is_from_file: false })
+        Self::User(User { identity, proof, password: None })
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
@@ -115,11 +124,23 @@ impl Users {
         if self.state.is_auth_enabled() { Mode::Require } else { self.security.login() }
     }
 
-    /// Whether a client may connect without a login. If only etcd's API has made logins mandatory, and nodes have no
-    /// certificates, their own connections are anonymous. Such a client then has the rights of a node.
-    pub(crate) fn admits_anonymous(&self) -> bool {
-        self.login_mode() != Mode::Require
+    /// Whether a password counts. If it does not seem to, another node may have just enabled logins.
+    pub(crate) async fn has_logins(&self) -> bool {
+        if self.login_mode() == Mode::Off && self.follows_auth_enabled {
+            let _ = self.refresh_access().await;
+        }
+        self.login_mode() != Mode::Off
+    }
+
+    /// Whether nodes connect without anything that is a login: without TLS, or by the rules of etcd's peer port.
+    pub(crate) fn admits_nodes_without_login(&self) -> bool {
+        self.security.policy().is_some()
             || self.security.login() != Mode::Require && self.security.tls() == Mode::Off
+    }
+
+    /// Whether a change of the users can take a right from this caller.
+    pub(crate) const fn can_restrict(&self) -> bool {
+        self.follows_auth_enabled
     }
 
     /// The applied users and roles. A node that cannot know them fails with `not_ready`, and never has none.
@@ -155,9 +176,13 @@ impl Users {
         };
         let stored =
             table.user(name).filter(|_| stored && !is_from_file).and_then(|user| user.verifier.as_ref());
+        let password = match &in_file {
+            Some(verifier) => Password::InFile(Box::new(verifier.clone())),
+            None => Password::Stored(Stamp::of_password(&table, name)),
+        };
         let verifier = in_file.or_else(|| Verifier::parse(stored?.expose()));
         // Both come from one table, so the old password never proves a user that was made again.
-        let user = User { identity: table.identity(name), proof: Proof::Password, is_from_file };
+        let user = User { identity: table.identity(name), proof: Proof::Password, password: Some(password) };
         Ok(verifier.map(|verifier| Credential { verifier, principal: Principal::User(user) }))
     }
 

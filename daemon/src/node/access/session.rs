@@ -7,20 +7,18 @@ use std::sync::{Arc, LazyLock};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::{AccessTable, Denial, Identity, Proof, Requires, Right, Rights, Whoami};
+use quorumkv_protocol::access::{AccessTable, Actor, Denial, Proof, Requires, Right, Rights, Whoami};
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::transaction::Transaction;
 use quorumkv_protocol::{ErrorCode, LeaseId, Version};
+use quorumkv_secure::scram::Hash;
 use quorumkv_secure::{Event, Mode, Record};
 use quorumkv_state::View;
 use tokio::sync::watch;
 
-use super::{Principal, User, users_unknown};
+use super::{Password, Principal, User, users_unknown};
 use crate::node::replies::failure_of;
 use crate::node::{Node, unreadable};
-
-const LOGIN_REQUIRED: &str =
-    "this cluster requires a login: give kvctl --secure DIR, or --user and --secret-file";
 
 static ADMIN: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::admin()));
 static ANONYMOUS: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::anonymous()));
@@ -110,17 +108,21 @@ impl Session {
         self.permit_leases(&self.with_rights(|rights| rights.check(request))?, view)
     }
 
-    /// Prepares a request that the leader evaluates. Returns the user whose rights the leader has to check: only it
-    /// knows the uncommitted revocations, and the result of an earlier attempt. All others are checked here.
-    pub(crate) fn authorize(&self, request: &impl Requires) -> Result<Option<Identity>, Failure> {
-        match self.current_rights() {
-            Some(current) if !current.is_admin && current.rights.is_ok() => {
-                Ok(Some(current.user.identity.clone()))
-            }
-            current => {
-                drop(current);
-                self.permit(request).map(|()| None)
-            }
+    /// Prepares a request that the leader evaluates, and returns its actor. A user's rights are left to the leader:
+    /// only it knows the uncommitted revocations, and the result of an earlier attempt.
+    pub(crate) fn authorize(&self, request: &impl Requires) -> Result<Actor, Failure> {
+        if !self.has_stored_rights() {
+            self.permit(request)?;
+        }
+        Ok(self.actor())
+    }
+
+    /// The principal, as the leader judges it.
+    pub(crate) fn actor(&self) -> Actor {
+        match (self.principal(), self.current_rights()) {
+            (Principal::Anonymous, _) => Actor::Anonymous,
+            (_, Some(current)) if !current.is_admin => current.user.actor(),
+            (Principal::Node | Principal::User(_), _) => Actor::Node,
         }
     }
 
@@ -148,9 +150,11 @@ impl Session {
         })
     }
 
-    /// Whether its rights can have shrunk since an earlier check.
+    /// Whether its rights can shrink after a check.
     pub(crate) fn needs_recheck(&self) -> bool {
-        self.name().is_some() || self.shared.node.state().is_auth_enabled()
+        self.shared.node.users.can_restrict()
+            || self.name().is_some()
+            || self.shared.node.state().is_auth_enabled()
     }
 
     /// Whether its rights come from the state, so that a later state may grant more.
@@ -158,8 +162,8 @@ impl Session {
         self.current_rights().is_some_and(|current| !current.is_admin && current.rights.is_ok())
     }
 
-    /// Whether its user was removed, even if the name exists again.
-    pub(crate) fn is_removed(&self) -> bool {
+    /// Whether its login has ended: its user has a new password, or was removed, even if the name exists again.
+    pub(crate) fn has_ended(&self) -> bool {
         self.current_rights().is_some_and(|current| current.rights.is_err())
     }
 
@@ -187,12 +191,12 @@ impl Session {
         }
     }
 
-    /// Completes when its user is removed. Cancel safe.
-    pub(crate) async fn removed(&mut self) {
+    /// Completes when its login has ended. Cancel safe.
+    pub(crate) async fn ended(&mut self) {
         if self.name().is_none() {
             return std::future::pending().await;
         }
-        while !self.is_removed() {
+        while !self.has_ended() {
             self.changed().await;
         }
     }
@@ -215,10 +219,7 @@ impl Session {
     fn with_rights<T>(&self, decide: impl FnOnce(&Arc<Rights>) -> Result<T, Denial>) -> Result<T, Failure> {
         let node = &self.shared.node;
         match (self.principal(), self.current_rights()) {
-            (Principal::Anonymous, _) if node.users.login_mode() == Mode::Require => {
-                let rights = node.users.admits_anonymous().then(|| decide(&NODE).ok()).flatten();
-                return rights.ok_or_else(|| failure_of(ErrorCode::NotPermitted, LOGIN_REQUIRED));
-            }
+            (Principal::Anonymous, _) if node.users.login_mode() == Mode::Require => Err(Denial::NoLogin),
             (Principal::Anonymous, _) => decide(&ANONYMOUS),
             (Principal::Node, _) => decide(mutant!(NodeMayReadKeys => &ANONYMOUS, else &NODE)),
             (Principal::User(_), Some(current)) => match &current.rights {
@@ -293,21 +294,36 @@ impl CurrentRights {
     fn update(&mut self, node: &Node) {
         self.sources.files.mark_unchanged();
         let table = Arc::clone(&self.sources.table.borrow_and_update());
-        let User { identity, is_from_file, .. } = &mut self.user;
+        let identity = &mut self.user.identity;
         // A name that had no row at its login belongs to the first row that it gets.
         if mutant!(RemadeUserKeepsLogin => true, else identity.created == Version::ZERO) {
             *identity = table.identity(&identity.name);
         }
         let rights = match &self.rights {
             Err(denial) => Err(*denial),
-            Ok(_) if *is_from_file && !node.security.users().contains(&identity.name) => {
-                Err(Denial::UserRemoved)
-            }
+            Ok(_) if !self.user.is_in_file_as_before(node) => Err(Denial::LoginOutdated),
             Ok(_) if self.is_admin => Ok(Arc::clone(&ADMIN)),
-            Ok(_) => table.rights(identity),
+            Ok(_) => table.rights_of_actor(&self.user.actor()).map(|rights| rights.expect("it is a user")),
         };
         self.generation += u64::from(rights != self.rights);
         self.rights = rights;
+    }
+}
+
+impl User {
+    fn actor(&self) -> Actor {
+        let stamp = if let Some(Password::Stored(stamp)) = self.password { Some(stamp) } else { None };
+        Actor::User { identity: self.identity.clone(), stamp }
+    }
+
+    /// Whether `--users` says the same about the password as at the login. That file wins over the state.
+    fn is_in_file_as_before(&self, node: &Node) -> bool {
+        let (file, name) = (node.security.users(), &self.identity.name);
+        match &self.password {
+            Some(Password::InFile(verifier)) => file.verifier(name, Hash::Sha256) == Some(verifier),
+            Some(Password::Stored(_)) => !file.contains(name),
+            None => true,
+        }
     }
 }
 

@@ -60,11 +60,11 @@ pub(super) fn restore(flags: &RestoreFlags, address: Option<&HostPort>) -> Resul
         let target = Target::claim(&flags.to, Operation::Restore)?;
         let (built, mut result) = (target.work_directory().join("new"), None);
         let made = NewCluster::make(&built, address, |state| {
-            let (copied, findings, sizes) =
+            let (copied, findings, _) =
                 result.insert(runtime.block_on(copy(source, preflight, state, flags))?);
             let skipped_to = bump::apply(copied.revision, bump)?;
             let inheritance =
-                loader::inheritance(Some(Retention::default()), skipped_to, copied.leases.clone(), sizes);
+                loader::inheritance(Some(Retention::default()), skipped_to, copied.leases.clone());
             Ok(Inheritance { access: findings.preflight.records(), ..inheritance })
         })?;
         target.finish(&built)?;

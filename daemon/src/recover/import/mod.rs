@@ -12,6 +12,7 @@ use quorumkv_etcd::messages::{AlarmType, KeyValue};
 use quorumkv_etcd::service::RequestLimits;
 use quorumkv_etcd_data::{self as etcd, Change, Database, Keys, Metadata};
 use quorumkv_kv::KeyView;
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation};
@@ -58,7 +59,7 @@ impl<'a> Import<'a> {
         let (sizes, compacted) =
             (Sizes::above(RequestLimits::DEFAULT.bytes), Version::new(database.metadata.compacted));
         let pending =
-            Some(ClusterSettings { protocol: sizes.protocol(), history: Some(retention), compacted });
+            Some(ClusterSettings { protocol: VERSIONS.highest, history: Some(retention), compacted });
         let mut import = Self { state, pending, named_leases: BTreeSet::new(), sizes, bytes: 0, progress };
         database.revisions(|revision, changes| import.commit(revision, changes))?;
         if state.applied().version.get() < database.revision {
@@ -73,7 +74,7 @@ impl<'a> Import<'a> {
         let Metadata { compacted, leases, auth, .. } = metadata;
         let leases = self.leases(leases, &mut warnings)?;
         let (history, last) = (self.state.settings().history, self.state.applied().version);
-        let mut inheritance = loader::inheritance(history, last, leases, &self.sizes);
+        let mut inheritance = loader::inheritance(history, last, leases);
         inheritance.history_from = Some(Version::new(compacted));
         if with_users {
             let accounts = Accounts::of_file(auth);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Consistency, Failure, Response};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionResponse};
 use quorumkv_protocol::request::Needs;
@@ -15,25 +16,26 @@ use crate::serve::forwarder::MIN_REDIRECT_TIME;
 use crate::serve::operation::Operation;
 
 impl ClientConnection {
-    /// Dispatches a request that was received at `now`. Requests for the owner are added to `events`.
+    /// Dispatches a request that was received at `now`. `forwarded` is the actor that a forwarder has named.
+    /// Requests for the owner are added to `events`.
     pub(super) async fn handle(
         &self,
         request: AnyRequest,
+        forwarded: Option<Actor>,
         now: Instant,
         timeout: Duration,
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
-        let (request, forwarded_user) = self.split_user(request);
         self.clients.node.metrics.request(&request);
         if !matches!(Kind::of(&request), Kind::Scan | Kind::Lease | Kind::Other) {
             self.clients.node.load.add_requests(requests_in(&request));
         }
-        let user = match self.authorize(&request) {
-            Ok(user) => user,
+        let actor = match self.authorize(&request) {
+            Ok(actor) => actor,
             // Boxed, because its future would enlarge that of every connection.
             Err(refusal) => match Box::pin(self.reauthorize(&request, refusal, events)).await {
-                Ok(user) => user,
+                Ok(actor) => actor,
                 Err(refusal) => {
                     return reply
                         .audited(Audit::Refusal(request.operation()))
@@ -41,7 +43,7 @@ impl ClientConnection {
                 }
             },
         };
-        let user = user.or(forwarded_user);
+        let actor = forwarded.unwrap_or(actor);
         let needs = request.needs();
         let operation = match Operation::decode(request, self.version) {
             Ok(operation) => operation,
@@ -56,7 +58,7 @@ impl ClientConnection {
         match operation {
             Operation::Leader(operation) => {
                 let arrival = if self.forwarded { Arrival::Forwarded } else { Arrival::Direct };
-                let call = LeaderCall { operation, user, deadline: now + timeout, arrival, reply };
+                let call = LeaderCall { operation, actor, deadline: now + timeout, arrival, reply };
                 self.send_to_leader(call, events);
             }
             Operation::Get { key, consistency: Consistency::Quorum, evidence } => {

@@ -29,6 +29,7 @@ impl Clients {
             origin,
             session,
             forwarded: false,
+            is_node: false,
             version: u16::MAX,
         })
     }
@@ -44,7 +45,7 @@ impl LocalClient {
             let reply =
                 ReplyTo::new(responses, 0, Received { at: now, kind: Kind::of(&request) }, slot, None);
             let mut events = Vec::new();
-            client.handle(request, now, timeout, reply, &mut events).await;
+            client.handle(request, None, now, timeout, reply, &mut events).await;
             client.send_events(&mut events).await;
             queue.recv().await
         };

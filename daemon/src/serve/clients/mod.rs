@@ -55,6 +55,7 @@ pub(super) struct Remote {
     pub(super) origin: Origin,
     pub(super) principal: Principal,
     pub(super) forwarded: bool,
+    pub(super) is_node: bool,
     pub(super) version: u16,
 }
 
@@ -65,6 +66,8 @@ struct ClientConnection {
     session: Session,
     /// Whether another node forwards the requests. They are never forwarded twice.
     forwarded: bool,
+    /// Whether the client counts as a node that speaks for itself, on a port where nodes have no login.
+    is_node: bool,
     /// The negotiated protocol version.
     version: u16,
 }
@@ -100,7 +103,7 @@ impl Clients {
         }
     }
 
-    /// Serves one connection until it closes, its user is removed or the node stops. Queued responses are still
+    /// Serves one connection until it closes, its login ends or the node stops. Queued responses are still
     /// sent then.
     pub(super) async fn serve(
         &self,
@@ -109,13 +112,19 @@ impl Clients {
         remote: Remote,
         stop: &CancellationToken,
     ) -> Result<(), ConnectionError> {
-        let Remote { origin, principal, forwarded, version } = remote;
+        let Remote { origin, principal, forwarded, is_node, version } = remote;
         reader.set_limit(self.limits(forwarded, version).frame, Some(self.memory.clone()));
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
         let mut session = Session::new(&self.node, principal, origin.peer);
-        let client =
-            ClientConnection { clients: self.clone(), origin, session: session.clone(), forwarded, version };
+        let client = ClientConnection {
+            clients: self.clone(),
+            origin,
+            session: session.clone(),
+            forwarded,
+            is_node,
+            version,
+        };
         let connection = Connection::new(self.memory.clone(), session.clone());
         let keepalive = Keepalive::new(Arc::clone(&connection), version);
         let WatchStreamOpened = {
@@ -131,7 +140,7 @@ impl Clients {
                 }
                 written = &mut written => return written,
                 () = stop.cancelled() => return written.await,
-                () = session.removed() => return written.await,
+                () = session.ended() => return written.await,
             }
         };
         // Boxed, because its future would enlarge that of every connection.
@@ -192,11 +201,13 @@ impl ClientConnection {
                     return Err(error);
                 }
             };
-            let received = Received { at: Instant::now(), kind: Kind::of(&envelope.body) };
+            let (request, actor) = self.split_actor(envelope.body);
+            let received = Received { at: Instant::now(), kind: Kind::of(&request) };
             let reply = ReplyTo::new(responses.clone(), envelope.correlation, received, slot, charge);
-            if std::mem::take(&mut is_first) && self.opens_watch_stream(&envelope.body) {
-                self.clients.node.metrics.request(&envelope.body);
-                match (self.session.permit(&envelope.body), self.clients.hub.refusal()) {
+            if std::mem::take(&mut is_first) && self.opens_watch_stream(&request) {
+                self.clients.node.metrics.request(&request);
+                let permitted = self.permit_on_port(&request).and_then(|()| self.session.permit(&request));
+                match (permitted, self.clients.hub.refusal()) {
                     (Err(refusal), _) => {
                         reply.audited(Audit::Refusal("watch")).send(Response::Failed(refusal));
                     }
@@ -212,7 +223,7 @@ impl ClientConnection {
             }
             // The client's timeout has been running since it started sending.
             let timeout = Duration::from_millis(u64::from(envelope.timeout_ms)).saturating_sub(reader.took());
-            self.handle(envelope.body, received.at, timeout, reply, &mut events).await;
+            self.handle(request, actor, received.at, timeout, reply, &mut events).await;
         }
     }
 

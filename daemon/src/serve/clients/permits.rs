@@ -1,11 +1,11 @@
 //! Passes every request of the native port through the check of rights.
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::{AccessChange, Identity, Rights};
+use quorumkv_protocol::access::{AccessChange, Actor, Rights};
 use quorumkv_protocol::client::{Failure, Request};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
-use quorumkv_protocol::membership::Change;
+use quorumkv_protocol::membership::{Change, ChangeRequest};
 use quorumkv_protocol::request::Needs;
 use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_secure::Mode;
@@ -17,41 +17,58 @@ use crate::node::{Event, LeaderOperation, Node, Principal, not_permitted, users_
 const NO_SUCH_USER: &str = "no user has this name: ask an administrator to add it with `kvctl user add`";
 
 impl ClientConnection {
-    /// Takes the user out of a forwarded `As` or block. From any other connection, these stay, and are refused.
-    pub(super) fn split_user(&self, request: AnyRequest) -> (AnyRequest, Option<Identity>) {
-        let is_readable = request.since() <= self.version;
-        match request {
-            AnyRequest::Extension(ExtensionRequest::As { user, request })
-                if is_readable && mutant!(ClientMaySendAs => true, else self.forwarded) =>
-            {
-                (request.into(), mutant!(ForwardedUserDropped => None, else Some(user)))
+    /// Takes the actor out of a forwarded request. On any other connection, such a request stays whole, and is refused.
+    pub(super) fn split_actor(&self, request: AnyRequest) -> (AnyRequest, Option<Actor>) {
+        let is_forwarded =
+            request.since() <= self.version && mutant!(ClientMaySendAs => true, else self.forwarded);
+        let (request, actor) = match request {
+            AnyRequest::Extension(ExtensionRequest::Forwarded { actor, request }) if is_forwarded => {
+                (request.into(), Some(actor))
+            }
+            AnyRequest::Extension(ExtensionRequest::As { user, request }) if is_forwarded => {
+                (request.into(), Some(user.into()))
             }
             AnyRequest::Extension(ExtensionRequest::Block(mut block)) if self.forwarded => {
-                let user = block.user.take();
-                (ExtensionRequest::Block(block).into(), mutant!(ForwardedUserDropped => None, else user))
+                let actor = block.user.take().map(Actor::from);
+                (ExtensionRequest::Block(block).into(), actor)
             }
             request => (request, None),
+        };
+        (request, mutant!(ForwardedUserDropped => None, else actor))
+    }
+
+    /// Checks a request, as far as this node has to. Returns the actor that the leader judges.
+    pub(super) fn authorize(&self, request: &AnyRequest) -> Result<Actor, Failure> {
+        if self.forwarded && (request.needs() == Needs::Leader || is_probe(request)) {
+            // Before protocol version 6, a forwarder names no actor for a request that it has checked itself.
+            return self.permit_forwarded(request).map(|()| Actor::Node);
+        }
+        if self.is_node && is_self_repair(request) {
+            return Ok(Actor::Node);
+        }
+        self.permit_on_port(request)?;
+        if self.depends_on_unknown_mode(request) {
+            return Err(users_unknown());
+        }
+        if !is_evaluated_by_leader(request) {
+            return self.session.permit_without_leases(request).map(|()| self.session.actor());
+        }
+        match self.session.authorize(request)? {
+            // Leases need no right to any key, so the certificate of a removed user could still use them.
+            Actor::User { identity, .. } if identity.created == Version::ZERO => {
+                self.session.permit_without_leases(request)?;
+                Err(failure_of(ErrorCode::NotPermitted, NO_SUCH_USER))
+            }
+            actor => Ok(actor),
         }
     }
 
-    /// Checks a request. Returns the user whose rights the leader has to check instead, if there is one.
-    pub(super) fn authorize(&self, request: &AnyRequest) -> Result<Option<Identity>, Failure> {
-        if self.forwarded && (request.needs() == Needs::Leader || is_probe(request)) {
-            self.permit_forwarded(request).map(|()| None)
-        } else if self.depends_on_unknown_mode(request) {
-            Err(users_unknown())
-        } else if is_evaluated_by_leader(request) {
-            match self.session.authorize(request)? {
-                // Leases need no right to any key, so the certificate of a removed user could still use them.
-                Some(user) if user.created == Version::ZERO => {
-                    self.session.permit_without_leases(request)?;
-                    Err(failure_of(ErrorCode::NotPermitted, NO_SUCH_USER))
-                }
-                user => Ok(user),
-            }
-        } else {
-            self.session.permit_without_leases(request).map(|()| None)
+    /// Under etcd's command line, clients have a port of their own, whose rules they must not evade here.
+    pub(super) fn permit_on_port(&self, request: &AnyRequest) -> Result<(), Failure> {
+        if self.clients.node.security.policy().is_none() {
+            return Ok(());
         }
+        Rights::node().check(request).map(drop).map_err(not_permitted)
     }
 
     /// Checks a refused request again with the latest rights, so that a grant takes effect at once at any node.
@@ -60,7 +77,7 @@ impl ClientConnection {
         request: &AnyRequest,
         refusal: Failure,
         events: &mut Vec<Event>,
-    ) -> Result<Option<Identity>, Failure> {
+    ) -> Result<Actor, Failure> {
         if !self.session.has_stored_rights() && refusal.code != ErrorCode::NotReady {
             return Err(refusal);
         }
@@ -70,17 +87,10 @@ impl ClientConnection {
     }
 
     /// Whether an anonymous request would reach other nodes although this one cannot know if a login is required.
-    /// The leader does not check it again. Requests about members are how a node without TLS rejoins.
     fn depends_on_unknown_mode(&self, request: &AnyRequest) -> bool {
-        let node = &self.clients.node;
-        let is_for_rejoining = || {
-            matches!(request, AnyRequest::Base(Request::Members | Request::Change { .. }))
-                && node.security.tls() == Mode::Off
-        };
-        node.users.may_miss_auth_enabled()
+        self.clients.node.users.may_miss_auth_enabled()
             && matches!(self.session.principal(), Principal::Anonymous)
             && request.needs() != Needs::Nobody
-            && !is_for_rejoining()
     }
 
     /// Whether the client has to go to the leader itself, which takes changes of users only from proven nodes.
@@ -129,6 +139,18 @@ const fn is_evaluated_by_leader(request: &AnyRequest) -> bool {
         request,
         AnyRequest::Base(Request::Write(_))
             | AnyRequest::Extension(ExtensionRequest::Command(_) | ExtensionRequest::Lease(_))
+    )
+}
+
+/// Whether a node needs this request to watch the others, to replace its lost self, or to report its new address.
+const fn is_self_repair(request: &AnyRequest) -> bool {
+    matches!(
+        request,
+        AnyRequest::Base(
+            Request::Status
+                | Request::Members
+                | Request::Change { request: ChangeRequest { change: Change::Replace { .. }, .. }, .. }
+        )
     )
 }
 

@@ -65,15 +65,15 @@ impl Forward {
 
     /// Whether a leader with this protocol version can decode the request.
     pub(super) fn is_supported_by(&self, protocol: u16) -> bool {
-        protocol >= required_protocol(&self.call.operation, self.call.user.as_ref())
+        protocol >= required_protocol(&self.call.operation, &self.call.actor)
     }
 
-    /// The message for one more attempt, which begins `now`.
-    pub(super) fn attempt(&mut self, correlation: u64, now: Instant) -> AnyRequestEnvelope {
+    /// The message for one more attempt, which begins `now`, at a leader with this protocol version.
+    pub(super) fn attempt(&mut self, correlation: u64, protocol: u16, now: Instant) -> AnyRequestEnvelope {
         self.sent += u32::from(!matches!(self.call.operation, LeaderOperation::Lease(_)));
         let left = self.call.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-        let body = encode(self.call.operation.clone(), self.call.user.clone());
+        let body = encode(self.call.operation.clone(), self.call.actor.clone(), protocol);
         AnyRequestEnvelope { correlation, timeout_ms, body }
     }
 
@@ -152,7 +152,7 @@ impl Forward {
     pub(super) fn allowance(&self) -> Duration {
         // The leader may be too busy with a large entry to answer a probe, and would get it again and again.
         let is_large =
-            self.call.operation.command().is_some_and(|command| command.protocol() >= LARGE_ENTRIES);
+            self.call.operation.command().is_some_and(|command| command.protocol() == LARGE_ENTRIES);
         let work = if is_large { LARGE_ENTRY_TIME } else { Duration::ZERO };
         work + Duration::from_micros(self.bytes() as u64)
     }

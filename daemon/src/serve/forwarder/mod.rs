@@ -295,7 +295,7 @@ impl Pending {
                 forward.remove().reject(link.leader);
                 return None;
             }
-            Some(forward.get_mut().attempt(correlation, now))
+            Some(forward.get_mut().attempt(correlation, link.protocol, now))
         };
         let envelopes = numbers.into_iter().filter_map(envelope).collect();
         self.write(envelopes, link).await

@@ -89,7 +89,7 @@ fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Recei
     let (reply, response) = oneshot::channel();
     forwarder.forward(LeaderCall {
         operation: LeaderOperation::Command(request),
-        user: None,
+        actor: quorumkv_protocol::access::Actor::Anonymous,
         deadline: Instant::now() + timeout,
         arrival: Arrival::Direct,
         reply: ReplyTo::Task(reply),

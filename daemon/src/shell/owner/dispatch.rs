@@ -6,7 +6,7 @@ use quorumkv_node::PeerEvent;
 use quorumkv_protocol::client::{Failure, NodeRole, Response};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, NodeId, Version};
-use quorumkv_replica::{Input, Proposal, Token};
+use quorumkv_replica::{Input, Proposal, Reply, Token};
 use slotmap::{DefaultKey, Key};
 
 use super::Owner;
@@ -80,23 +80,23 @@ impl Owner {
 
     /// Handles a client's request as the leader.
     fn on_call(&mut self, call: LeaderCall) {
-        let LeaderCall { operation, user, deadline: until, arrival, reply } = call;
+        let LeaderCall { operation, actor, deadline: until, arrival, reply } = call;
         let deadline = self.timestamp(until);
         match operation {
             LeaderOperation::Command(request) => {
-                self.propose(Proposal { request, user }, until, arrival, reply);
+                self.propose(Proposal { request, actor }, until, arrival, reply);
             }
             LeaderOperation::Block(requests) => {
                 for (reply, request) in reply.split(requests.len()).zip(requests) {
-                    let user = user.clone();
+                    let actor = actor.clone();
                     if self.prefetcher.is_resident(&request.command) {
-                        self.propose(Proposal { request, user }, until, arrival, reply);
+                        self.propose(Proposal { request, actor }, until, arrival, reply);
                     } else {
                         // The others must not wait for the disk with it.
                         let operation = LeaderOperation::Command(request);
                         self.on_event(Event::Call(LeaderCall {
                             operation,
-                            user,
+                            actor,
                             deadline: until,
                             arrival,
                             reply,
@@ -106,11 +106,14 @@ impl Owner {
             }
             LeaderOperation::Lease(query) => {
                 let token = self.pending.add(Waiting::Lease(reply));
-                self.step_replica(Input::Lease { token, query, user, deadline });
+                self.step_replica(Input::Lease { token, query, actor, deadline });
             }
             LeaderOperation::Change { mut request, dry_run } => {
                 unstarted::screen(&mut request, self.replica.configuration());
                 let token = self.pending.add(Waiting::Write { reply, arrival });
+                if let Err(denial) = self.replica.authorize_change(&actor) {
+                    return self.pending.answer(token, Reply::NotPermitted(denial));
+                }
                 self.step_replica(Input::Change { token, request, dry_run, deadline });
             }
             LeaderOperation::Members => {

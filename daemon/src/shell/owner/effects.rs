@@ -110,7 +110,7 @@ impl Owner {
         for gone in self.links.reconcile(self.cluster, &members) {
             self.step_replica(Input::PeerDown(gone));
         }
-        // No older release claims an id, so an unstarted member will be able to read every entry.
+        // An unstarted member holds up no upgrade. A node of an older release that claims its id stays a learner.
         for member in
             committed.members().chain(latest.members()).filter(|member| !members.contains_key(&member.node))
         {

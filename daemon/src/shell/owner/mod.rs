@@ -246,7 +246,7 @@ impl Owner {
     }
 
     pub(super) fn step_replica(&mut self, input: Input) {
-        if matches!(&input, Input::Write { request, .. } if request.request.command.protocol() >= LARGE_ENTRIES)
+        if matches!(&input, Input::Write { request, .. } if request.request.command.protocol() == LARGE_ENTRIES)
         {
             self.expect_long_step();
         }

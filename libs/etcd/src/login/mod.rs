@@ -4,9 +4,12 @@
 //! |---|---|
 //! | `peer` | the client of a connection |
 //! | `user` | a name that a certificate or a token has proved, and its rights now |
-//! | `token` | signing and verifying tokens |
+//! | `token`, `jwt` | signing and verifying the two kinds of tokens |
+//! | `recent` | the tokens that this node has verified |
 
+pub(crate) mod jwt;
 mod peer;
+mod recent;
 pub(crate) mod token;
 mod user;
 
@@ -17,8 +20,10 @@ use quorumkv_protocol::access::{Denial, Require, Requires, RowKey};
 use tokio::sync::OwnedSemaphorePermit;
 
 pub use self::peer::Peer;
+pub(crate) use self::recent::RecentTokens;
 use self::token::Presented;
-pub(crate) use self::user::{Credential, User};
+pub(crate) use self::user::{Credential, User, auth_revision};
+use crate::status::Status;
 
 /// The callers that a procedure admits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +32,8 @@ pub(crate) enum Audience {
     Anyone,
     /// Callers that have logged in, or need no login.
     Clients,
+    /// As `Clients`, but a stream without a valid login stays open, and refuses each request.
+    Watchers,
     /// As `Clients`, but never for anonymous callers where logins count.
     Managers,
 }
@@ -48,6 +55,8 @@ pub(crate) struct Origin {
     pub(crate) token: Option<Presented>,
     /// The caller. Not set for an anonymous call.
     pub(crate) user: OnceLock<Arc<User>>,
+    /// Why a stream of [`Audience::Watchers`] has no user.
+    pub(crate) refusal: OnceLock<Status>,
     /// The request, which is checked again whenever the call reads. Not set for an anonymous call.
     pub(crate) request: OnceLock<Arc<RetainedRequest>>,
     /// Held by a call that runs before any login on its connection.
@@ -80,6 +89,7 @@ impl Origin {
             audience,
             token,
             user: OnceLock::new(),
+            refusal: OnceLock::new(),
             request: OnceLock::new(),
             login_permit: OnceLock::new(),
         }

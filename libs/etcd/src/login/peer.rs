@@ -2,15 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::token::{self, Presented};
+use super::token::Presented;
 use super::user::User;
-use crate::port::{PortRules, TokenLifetime};
+use crate::port::PortRules;
 use crate::status::Status;
 
 /// The calls that a connection may have in flight before its first login.
@@ -28,8 +27,6 @@ pub struct Peer {
     logged_in: CancellationToken,
     /// The user of the last valid token. Most connections only ever have one.
     last: Mutex<Option<Arc<User>>>,
-    /// When a token was last accepted, in the unit of its expiry.
-    last_use: AtomicU64,
     login_permits: Arc<Semaphore>,
 }
 
@@ -64,7 +61,6 @@ impl Peer {
             refusal,
             rules: Arc::default(),
             is_tls: false,
-            last_use: AtomicU64::new(0),
             logged_in: CancellationToken::new(),
             last: Mutex::new(None),
             login_permits: Arc::new(Semaphore::new(CALLS_BEFORE_LOGIN)),
@@ -107,26 +103,6 @@ impl Peer {
         Arc::clone(&self.login_permits).try_acquire_owned().map_err(|_| Status::TOO_MANY_REQUESTS)
     }
 
-    /// Refuses a token that has outlived the lifetime of this address. It does not check the signature.
-    pub(crate) fn check_lifetime(&self, presented: &Presented) -> Result<(), Status> {
-        let (lifetime, used) = match self.rules.token_lifetime {
-            None => return Ok(()),
-            Some(TokenLifetime::Fixed(lifetime)) => (lifetime, None),
-            Some(TokenLifetime::Idle(lifetime)) => {
-                (lifetime, self.remembered(presented).map(|_| &self.last_use))
-            }
-        };
-        let issued = presented.parse().ok_or(Status::INVALID_AUTH_TOKEN)?.claims.issued();
-        let (since, now) = (issued.max(used.map_or(0, |used| used.load(Relaxed))), token::now());
-        if now.saturating_sub(since) > lifetime.as_secs() {
-            return Err(Status::INVALID_AUTH_TOKEN);
-        }
-        if let Some(used) = used {
-            used.store(now, Relaxed);
-        }
-        Ok(())
-    }
-
     /// The user of a token, if it is the last one that was valid on this connection.
     pub(crate) fn remembered(&self, token: &Presented) -> Option<Arc<User>> {
         let last = self.last.lock();
@@ -135,7 +111,6 @@ impl Peer {
 
     pub(crate) fn remember(&self, user: &Arc<User>) {
         *self.last.lock() = Some(Arc::clone(user));
-        self.last_use.store(token::now(), Relaxed);
         self.note_login();
     }
 }

@@ -1,4 +1,4 @@
-//! Tokens: a user's name, signed with the cluster's key. No node stores them.
+//! Simple tokens: a user's name, signed with the cluster's key.
 //!
 //! A token is `version ‖ expiry ‖ name ‖ HMAC-SHA-256` in base64. The HMAC also covers a fingerprint of the user's
 //! password, which is not in the token.
@@ -15,16 +15,16 @@ use quorumkv_secure::Secret;
 use ring::hmac;
 use subtle::ConstantTimeEq;
 
-/// How long a token is accepted on a connection that has not shown it before.
+/// The time from a login to the expiry in its token. The [scheme](crate::port::TokenScheme) decides how long it counts.
 pub(crate) const LIFETIME: Duration = Duration::from_hours(1);
 
-/// No token is longer.
-const MAX_TEXT_BYTES: usize = 512;
+/// No token of either kind is longer. It has room for the longest name.
+const MAX_TEXT_BYTES: usize = 12 << 10;
 
 const TAG_BYTES: usize = 32;
 
 /// A token as a client has sent it, not yet verified.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Presented(Arc<[u8]>);
 
 /// The content of a token.
@@ -59,6 +59,10 @@ impl Presented {
     /// A proxy may put several clients on one connection, so the time must not tell how much is equal.
     pub(super) fn is(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0).into()
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
     }
 
     pub(crate) fn parse(&self) -> Option<Token> {

@@ -1,15 +1,18 @@
 //! A user who has logged in, and what that user's password is checked against.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::AccessTable;
+use quorumkv_protocol::access::{AccessTable, Actor, Stamp};
 use quorumkv_secure::scram::{Bcrypt, Hash, Verifier};
 use quorumkv_secure::{Secret, Security, Users};
 
-use super::token::{Presented, Token};
+use super::jwt::JwtClaims;
+use super::token::{self, Presented, Token};
+use crate::port::TokenScheme;
 use crate::status::Status;
 use crate::store::{Accounts, CurrentRights};
 
@@ -18,8 +21,19 @@ use crate::store::{Accounts, CurrentRights};
 pub(crate) struct User {
     name: String,
     /// `None` for a certificate.
-    token: Option<(Presented, Token)>,
+    token: Option<(Presented, Proof)>,
+    /// When the token was issued, or last accepted by this node, in seconds since 1970.
+    last_use: AtomicU64,
     known: Mutex<Option<Known>>,
+}
+
+/// What a token says.
+#[derive(Debug)]
+enum Proof {
+    /// Its signature depends on the table, so it is verified with each.
+    Simple(Token),
+    /// Its signature was verified once. The stamp ties its open streams to the password of that time.
+    Jwt(JwtClaims, Stamp),
 }
 
 /// Rights, and what they follow from. Comparing the addresses of those is all that most calls cost.
@@ -28,6 +42,8 @@ struct Known {
     table: Weak<AccessTable>,
     file: Weak<Users>,
     current: CurrentRights,
+    /// See [`auth_revision`]. Only a JSON web token needs it.
+    revision: u64,
 }
 
 /// The data against which a user's login is checked.
@@ -57,14 +73,67 @@ impl Credential {
     }
 }
 
+/// etcd's revision of the users and roles. An etcd that never had a user is at revision 1.
+pub(crate) fn auth_revision(table: &AccessTable) -> u64 {
+    table.rows().map(|row| row.version.get()).max().unwrap_or(1)
+}
+
 impl User {
     pub(super) fn certified(name: &str) -> Self {
-        Self { name: name.to_owned(), token: None, known: Mutex::new(None) }
+        Self::new(name.to_owned(), None, 0)
     }
 
-    /// The user that a token claims to be. [`current_rights`](Self::current_rights) verifies that.
+    /// The user that a simple token claims to be. [`current_rights`](Self::current_rights) verifies that.
     pub(crate) fn claimed(presented: Presented, token: Token) -> Self {
-        Self { name: token.claims.user.clone(), token: Some((presented, token)), known: Mutex::new(None) }
+        let (name, issued) = (token.claims.user.clone(), token.claims.issued());
+        Self::new(name, Some((presented, Proof::Simple(token))), issued)
+    }
+
+    /// The user of a JSON web token whose signature is right.
+    pub(crate) fn of_jwt(presented: Presented, claims: JwtClaims, table: &AccessTable) -> Self {
+        let (name, stamp) = (claims.user.clone(), Stamp::of_token(table, &claims.user));
+        Self::new(name, Some((presented, Proof::Jwt(claims, stamp))), token::now())
+    }
+
+    fn new(name: String, token: Option<(Presented, Proof)>, last_use: u64) -> Self {
+        Self { name, token, last_use: AtomicU64::new(last_use), known: Mutex::new(None) }
+    }
+
+    pub(super) fn last_use(&self) -> u64 {
+        self.last_use.load(Relaxed)
+    }
+
+    /// Checks that the login counts for a new request, which extends a simple token. `is_kept` if the connection has
+    /// used it before.
+    pub(crate) fn accept(
+        &self,
+        accounts: &dyn Accounts,
+        address: SocketAddr,
+        scheme: &TokenScheme,
+        is_kept: bool,
+    ) -> Result<(), Status> {
+        let Some((_, proof)) = &self.token else { return Ok(()) };
+        let (now, last_use) = (token::now(), self.last_use());
+        let idle = now.saturating_sub(last_use);
+        let is_live = match (proof, scheme) {
+            (Proof::Simple(_), TokenScheme::Lasting) => is_kept || idle < token::LIFETIME.as_secs(),
+            (Proof::Simple(_), TokenScheme::Simple(lifetime)) => idle <= lifetime.as_secs(),
+            (Proof::Simple(_), TokenScheme::Jwt(keys)) => {
+                !accounts.has_jwt_everywhere() && idle <= keys.lifetime_seconds()
+            }
+            (Proof::Jwt(claims, _), _) => now < claims.expiry,
+        };
+        if !is_live {
+            return Err(Status::INVALID_AUTH_TOKEN);
+        }
+        let revision = self.with_known(accounts, address, |known| known.revision)?;
+        if matches!(proof, Proof::Jwt(claims, _) if claims.revision < revision) {
+            return Err(Status::AUTH_OLD_REVISION);
+        }
+        if now > last_use {
+            self.last_use.store(now, Relaxed);
+        }
+        Ok(())
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -81,6 +150,15 @@ impl User {
         accounts: &dyn Accounts,
         address: SocketAddr,
     ) -> Result<CurrentRights, Status> {
+        self.with_known(accounts, address, |known| known.current.clone())
+    }
+
+    fn with_known<T>(
+        &self,
+        accounts: &dyn Accounts,
+        address: SocketAddr,
+        read: impl FnOnce(&Known) -> T,
+    ) -> Result<T, Status> {
         let (table, file) = (accounts.table()?, accounts.security().users());
         let mut known = self.known.lock();
         if let Some(known) = &*known
@@ -88,9 +166,16 @@ impl User {
             // Only a node without the file has no users there, and its empty value has no fixed address.
             && (file.is_empty() || known.file.as_ptr() == Arc::as_ptr(&file))
         {
-            return Ok(known.current.clone());
+            return Ok(read(known));
         }
-        if let Some((_, token)) = &self.token {
+        let mut revision = 0;
+        if let Some((_, Proof::Jwt(_, stamp))) = &self.token {
+            if !stamp.is_current(&table, &self.name) {
+                return Err(Status::AUTH_OLD_REVISION);
+            }
+            revision = auth_revision(&table);
+        }
+        if let Some((_, Proof::Simple(token))) = &self.token {
             let key = table.settings().and_then(|settings| settings.token_key.as_ref());
             let credential = Credential::of(&self.name, accounts.security(), &file, &table);
             let is_signed =
@@ -100,9 +185,11 @@ impl User {
                 return Err(Status::INVALID_AUTH_TOKEN);
             }
         }
-        let current = accounts.current_rights(table.identity(&self.name), address)?;
+        let mut current = accounts.current_rights(table.identity(&self.name), address)?;
+        if let (Actor::User { stamp, .. }, Some(_)) = (&mut current.actor, &self.token) {
+            *stamp = Some(Stamp::of_token(&table, &self.name));
+        }
         let (table, file) = (Arc::downgrade(&table), Arc::downgrade(&file));
-        *known = Some(Known { table, file, current: current.clone() });
-        Ok(current)
+        Ok(read(known.insert(Known { table, file, current, revision })))
     }
 }

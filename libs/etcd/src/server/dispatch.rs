@@ -67,10 +67,7 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
         return Box::pin(ready(Reply::error(encoding, status, slot)));
     }
     match route.and_then(|route: &'static Route| Ok((route, metadata(head, encoding)?))) {
-        Ok((route, metadata)) => {
-            let token = connection.server.service.has_logins().then(|| token(head)).flatten();
-            (route.start)(Exchange::new(route, metadata, token, body, slot))
-        }
+        Ok((route, metadata)) => (route.start)(Exchange::new(route, metadata, token(head), body, slot)),
         Err(status) => Box::pin(ready(Reply::error(encoding, status, slot))),
     }
 }

@@ -89,11 +89,14 @@ macro_rules! routes {
     };
     (@stream $exchange:ident $method:ident $request:ty) => {
         $exchange.stream(|mut context, mut inbox, mut responses| async move {
-            let (mut requests, feeder) = inbox.requests::<$request>();
             let handler = async {
                 let (service, call) = (context.service(), &context.call);
                 service.admit(call).await?;
                 service.check_learner(<$request>::PATH, &())?;
+                if call.origin.as_ref().is_some_and(|origin| origin.refusal.get().is_some()) {
+                    inbox.limit_to_login();
+                }
+                let (mut requests, feeder) = inbox.requests::<$request>();
                 tokio::select! {
                     biased;
                     failure = feeder => failure,

@@ -128,7 +128,8 @@ impl Service {
             }
             MemberChange::Remove(id) => format!("remove member {id:016x}"),
         };
-        let changed = self.cluster.change(change, call.deadline).await;
+        let actor = self.audited(call, self.actor(call).await)?;
+        let changed = self.cluster.change(change, actor, call.deadline).await;
         self.audit_change(call, &action, changed.is_ok());
         changed
     }

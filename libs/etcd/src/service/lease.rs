@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
@@ -130,7 +131,7 @@ impl Service {
         let header = Some(self.present_header());
         // As in etcd, any login may ask for the time of a lease.
         let answer =
-            self.store.leases(LeaseQuery::List { from: lease, limit: 1 }, None, call.deadline).await?;
+            self.store.leases(LeaseQuery::List { from: lease, limit: 1 }, Actor::Node, call.deadline).await?;
         Ok(match answer.leases.first().filter(|status| status.id == lease) {
             Some(status) => {
                 let (ttl, granted_ttl) = (seconds(status.remaining_ms), seconds(status.ttl_ms));

@@ -23,6 +23,7 @@ use self::kv::counts::Counts;
 pub use self::limits::RequestLimits;
 use self::watch::StalledMemory;
 use crate::call::Call;
+use crate::login::RecentTokens;
 use crate::messages::ResponseHeader;
 use crate::status::Status;
 use crate::store::{Accounts, Cluster, Events, Store};
@@ -34,6 +35,7 @@ pub struct Service {
     counts: Arc<Counts>,
     cluster: Arc<dyn Cluster>,
     accounts: Arc<dyn Accounts>,
+    tokens: RecentTokens,
     stalled_watches: StalledMemory,
     pub(crate) limits: RequestLimits,
 }
@@ -53,6 +55,7 @@ impl Service {
             cluster,
             accounts,
             counts: Arc::default(),
+            tokens: RecentTokens::default(),
             stalled_watches: StalledMemory::default(),
             limits,
         }

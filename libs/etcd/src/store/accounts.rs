@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorumkv_protocol::access::{AccessTable, Identity, Rights};
+use quorumkv_protocol::access::{AccessTable, Actor, Identity, Rights};
 use quorumkv_secure::{Mode, Security};
 use tokio::sync::watch;
 
@@ -28,6 +28,11 @@ pub trait Accounts: Send + Sync {
         true
     }
 
+    /// Whether all members verify JSON web tokens. During an upgrade, simple tokens take their place.
+    fn has_jwt_everywhere(&self) -> bool {
+        true
+    }
+
     /// Changes when the [`table`](Self::table) has changed.
     fn tables(&self) -> watch::Receiver<Arc<AccessTable>>;
 
@@ -46,7 +51,6 @@ pub trait Accounts: Send + Sync {
 pub struct CurrentRights {
     /// The rights that this node checks.
     pub rights: Arc<Rights>,
-    /// The identity under which the leader checks the user's requests. `None` for a user who may do
-    /// everything in any state.
-    pub actor: Option<Identity>,
+    /// The actor that the leader judges.
+    pub actor: Actor,
 }

@@ -10,6 +10,8 @@ use futures::stream::BoxStream;
 use quorumkv_protocol::Version;
 
 use super::Pending;
+use quorumkv_protocol::access::Actor;
+
 use crate::status::Status;
 
 /// The cluster, as one node knows it. Only changes need a leader.
@@ -29,8 +31,8 @@ pub trait Cluster: Send + Sync {
     /// Whether the node is a learner to which etcd's rules apply. It is asked for each call.
     fn awaits_promotion(&self) -> bool;
 
-    /// Commits a change exactly once, and returns the id of its member.
-    fn change(&self, change: MemberChange, deadline: Instant) -> Pending<'_, u64>;
+    /// Commits a change exactly once, and returns the id of its member. The leader judges the actor.
+    fn change(&self, change: MemberChange, actor: Actor, deadline: Instant) -> Pending<'_, u64>;
 
     /// Has another voter take over from this node, and waits until it leads.
     fn move_leader(&self, target: u64, deadline: Instant) -> Pending<'_, ()>;

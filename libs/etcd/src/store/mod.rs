@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
@@ -35,21 +35,11 @@ pub trait Store: Send + Sync {
 
     /// Validates a command and executes it exactly once, retrying through changes of the leader. It returns
     /// when this node has applied the command. The gets of a transaction are not executed: read them from
-    /// [`View::before`]. The leader checks the rights of `user`, if there is one.
-    fn execute(
-        &self,
-        command: Command,
-        user: Option<Identity>,
-        deadline: Instant,
-    ) -> Pending<'_, CommandResult>;
+    /// [`View::before`]. The leader judges the actor.
+    fn execute(&self, command: Command, actor: Actor, deadline: Instant) -> Pending<'_, CommandResult>;
 
     /// Renews or lists leases at the leader, retrying as [`execute`](Self::execute) does.
-    fn leases(
-        &self,
-        query: LeaseQuery,
-        user: Option<Identity>,
-        deadline: Instant,
-    ) -> Pending<'_, LeaseAnswer>;
+    fn leases(&self, query: LeaseQuery, actor: Actor, deadline: Instant) -> Pending<'_, LeaseAnswer>;
 
     /// Waits until this node's state includes every write that was acknowledged before this call.
     fn barrier(&self, deadline: Instant) -> Pending<'_, ()>;

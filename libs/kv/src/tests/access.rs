@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorumkv_protocol::access::{
-    AccessChange, AccessTable, Denial, Edit, Grant, Identity, ROOT_ROLE, Record, Right, Role, RowKey, Scope,
-    User,
+    AccessChange, AccessSettings, AccessTable, Actor, Denial, Edit, Grant, Hidden, Identity, ROOT_ROLE,
+    Record, Right, Role, RowKey, Scope, Stamp, User,
 };
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::lease::LeaseQuery;
@@ -38,11 +38,15 @@ impl Leader {
     }
 
     fn execute(&mut self, user: Option<&Identity>, command: Command) -> Result<Outcome, Denial> {
+        self.execute_as(user.cloned().map_or(Actor::Node, Actor::from), command)
+    }
+
+    fn execute_as(&mut self, actor: Actor, command: Command) -> Result<Outcome, Denial> {
         assert_eq!(command.validate(), Ok(()));
         let id = EntryId::new(Epoch::new(1, NodeId::new(1)), self.log.last().next());
         let request = RequestId { client: ClientId::new(1), sequence: id.version.get() };
         let request = CommandRequest { request, floor: 0, since: Version::ZERO, command };
-        let proposal = Proposal { request, user: user.cloned() };
+        let proposal = Proposal { request, actor };
         if let Err(AuthorizationError::Denied(denial)) = self.machine.authorize(&proposal, &self.log) {
             return Err(denial);
         }
@@ -62,9 +66,12 @@ impl Leader {
     }
 
     fn renewal_denial(&mut self) -> Option<Denial> {
-        let (now, user) = (Timestamp::ZERO, Some(self.table().identity("web")));
-        let query = LeaseQuery::Renew { leases: vec![LeaseId::new(1), LEASE] };
-        self.machine.on_lease_request(LeaseRequest { token: Token(1), query, user, deadline: now }).unwrap();
+        self.query_denial(LeaseQuery::Renew { leases: vec![LeaseId::new(1), LEASE] })
+    }
+
+    fn query_denial(&mut self, query: LeaseQuery) -> Option<Denial> {
+        let (now, actor) = (Timestamp::ZERO, self.table().identity("web").into());
+        self.machine.on_lease_request(LeaseRequest { token: Token(1), query, actor, deadline: now }).unwrap();
         let mut replies = Vec::new();
         let mut turn = LeaderTurn {
             now,
@@ -73,6 +80,7 @@ impl Leader {
             committed: self.log.last(),
             has_capacity: false,
             is_disk_full: false,
+            can_upgrade: false,
             settings: &Settings::default(),
             replies: &mut replies,
             unconfirmed: None,
@@ -233,4 +241,56 @@ fn the_table_is_limited_and_a_full_one_can_shrink() {
     assert_eq!(leader.put([large]), Err(Rejection::LimitExceeded(Limit::AccessBytes)));
     leader.remove(RowKey::Role("app".into()));
     assert!(leader.table().users().all(|user| user.roles.is_empty()));
+}
+
+fn settings(auth_enabled: bool, key: &str) -> Record {
+    Record::Settings(AccessSettings { auth_enabled, token_key: Some(Hidden::new(key)) })
+}
+
+#[test]
+fn an_uncommitted_auth_enable_refuses_anonymous_writes_and_changes_of_members() {
+    let mut leader = Leader::new();
+    let denials = |leader: &mut Leader, actor: Actor| {
+        let change = leader.machine.authorize_change(&actor, &leader.log).err();
+        (leader.execute_as(actor, put("k", None)).err(), change)
+    };
+    assert_eq!(denials(&mut leader, Actor::Anonymous), (None, None));
+    assert_eq!(leader.put([settings(true, "key")]), Ok(()));
+    assert_eq!(denials(&mut leader, Actor::Anonymous), (Some(Denial::NoLogin), Some(Denial::NoLogin)));
+    assert_eq!(denials(&mut leader, Actor::Node), (None, None));
+    let web = leader.table().identity("web").into();
+    assert_eq!(denials(&mut leader, web).1, Some(Denial::Operate));
+}
+
+#[test]
+fn a_login_ends_with_its_password_and_a_token_also_with_its_key() {
+    let with = |password: &str| {
+        let verifier = Some(Hidden::new(password));
+        Record::User(User { verifier, roles: vec!["app".to_owned()], ..User::new("web") })
+    };
+    let mut leader = Leader::new();
+    assert_eq!(leader.put([with("hash"), settings(true, "key")]), Ok(()));
+    let table = leader.table();
+    let stamps = [None, Some(Stamp::of_password(&table, "web")), Some(Stamp::of_token(&table, "web"))];
+    let outdated = Some(Denial::LoginOutdated);
+    for (change, expected) in [
+        (with("verifier hash"), [None, None, None]),
+        (settings(true, "another key"), [None, None, outdated]),
+        (with("another-hash"), [None, outdated, outdated]),
+    ] {
+        assert_eq!(leader.put([change]), Ok(()));
+        let actors = stamps.map(|stamp| Actor::User { identity: table.identity("web"), stamp });
+        assert_eq!(actors.map(|actor| leader.execute_as(actor, put("app/k", None)).err()), expected);
+    }
+}
+
+#[test]
+fn a_list_of_leases_needs_the_right_to_read_their_keys() {
+    let mut leader = Leader::with_lease();
+    let list = |limit| LeaseQuery::List { from: LeaseId::new(0), limit };
+    assert_eq!(leader.query_denial(list(100)), Some(Denial::Keys(Right::Read)));
+    assert_eq!(leader.query_denial(list(1)), None);
+    let grants = vec![Grant { scope: Scope::Prefix("app/".into()), read: true, write: false }];
+    assert_eq!(leader.put([Record::Role(Role { grants, ..Role::new("app") })]), Ok(()));
+    assert_eq!(leader.query_denial(list(100)), None);
 }

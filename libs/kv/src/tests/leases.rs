@@ -50,6 +50,7 @@ impl Leader {
             committed: self.log.last(),
             has_capacity: true,
             is_disk_full: false,
+            can_upgrade: false,
             settings: &settings,
             replies: &mut self.replies,
             unconfirmed: None,
@@ -90,7 +91,12 @@ impl Leader {
     /// Whether a renewal of lease 1 succeeds.
     fn renews(&mut self) -> bool {
         let query = LeaseQuery::Renew { leases: vec![LeaseId::new(1)] };
-        let request = LeaseRequest { token: Token(1), query, user: None, deadline: self.now + TICK };
+        let request = LeaseRequest {
+            token: Token(1),
+            query,
+            actor: quorumkv_protocol::access::Actor::Anonymous,
+            deadline: self.now + TICK,
+        };
         self.machine.on_lease_request(request).expect("the machine has leases");
         self.turn(|_| ());
         self.turn(|_| ());

@@ -32,6 +32,7 @@ impl Leader {
             committed: self.applied,
             has_capacity: true,
             is_disk_full: self.is_disk_full,
+            can_upgrade: false,
             settings: &Settings { negligible_history_bytes: 2, ..Settings::default() },
             replies: &mut Vec::new(),
             unconfirmed: None,

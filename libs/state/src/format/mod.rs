@@ -55,7 +55,11 @@ pub(crate) use record::{decode_record, record_header};
 pub(crate) use row::{DataRow, StoredValue};
 
 /// The version of the format.
-pub(crate) const VERSION: u32 = 6;
+pub(crate) const VERSION: u32 = 7;
+
+/// The oldest version whose databases need no conversion. Later ones only allow more in the same rows: version 7 has
+/// users and roles with any name.
+pub(crate) const OLDEST_NATIVE_VERSION: u32 = 6;
 
 /// The oldest version that can be [converted](crate::legacy).
 pub(crate) const OLDEST_VERSION: u32 = 2;

@@ -218,20 +218,20 @@ fn damage_to_the_directory_is_found() {
     drop(open(dir.path()));
     let current = dir.path().join("CURRENT");
     let good = fs::read_to_string(&current).expect("read");
-    assert_eq!(good, "quorumkv state format 6\n1\n");
+    assert_eq!(good, "quorumkv state format 7\n1\n");
     for bad in [
         "",
         "quorumkv",
-        "quorumkv state format 6\n",
-        "quorumkv state format 6\nx\n",
-        "quorumkv state format 6\n7\n",
+        "quorumkv state format 7\n",
+        "quorumkv state format 7\nx\n",
+        "quorumkv state format 7\n7\n",
     ] {
         fs::write(&current, bad).expect("write");
         assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })), "{bad:?}");
     }
     fs::write(&current, [0xff]).expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
-    fs::write(&current, good.replace("format 6", "format 1")).expect("write");
+    fs::write(&current, good.replace("format 7", "format 1")).expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Format { found: 1 })));
     fs::remove_file(&current).expect("remove");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
@@ -243,7 +243,7 @@ fn damage_to_the_directory_is_found() {
 fn a_first_start_that_was_interrupted_begins_again() {
     let dir = tempdir().expect("a directory");
     drop(open(dir.path()));
-    fs::write(dir.path().join("CURRENT"), "quorumkv state format 6\n0\n").expect("write");
+    fs::write(dir.path().join("CURRENT"), "quorumkv state format 7\n0\n").expect("write");
     fs::remove_file(dir.path().join("state-1/MANIFEST")).expect("remove");
     Model::at(0).check(&open(dir.path()));
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Evidence, Write, WriteRequest};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::Configuration;
@@ -150,7 +151,7 @@ impl World {
         };
         self.clients.history.asks(request, Some(write.clone()));
         if self.plan.workload.is_some() {
-            self.invariants.serial.asks(request, Command::Write(write.clone()), None);
+            self.invariants.serial.asks(request, Command::Write(write.clone()), Actor::Anonymous);
         }
         Request::Write(WriteRequest { request, floor, since, write })
     }

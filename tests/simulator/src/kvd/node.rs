@@ -140,7 +140,11 @@ impl Node {
 impl World {
     /// Starts a node with what it has on disk.
     pub(crate) fn start(&mut self, id: NodeId) {
-        let (settings, workload) = (self.plan.settings.clone(), self.plan.workload);
+        let (mut settings, workload) = (self.plan.settings.clone(), self.plan.workload);
+        // In the runs with users, a leader enables its protocol version without a request that needs it.
+        if self.seed >= crate::WITH_USERS && self.nodes[&id].protocol == TRANSACTIONS {
+            settings.protocol = TRANSACTIONS;
+        }
         // In a seventh of the runs, the state is larger than its cache.
         let read_ahead = ReadAhead::lasting(if self.seed % 7 == 6 { 3 } else { 0 });
         let node = self.node(id);

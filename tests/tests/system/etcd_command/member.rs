@@ -75,6 +75,10 @@ impl Member {
         Ok(())
     }
 
+    pub(super) fn write(&self, name: &str, content: &str) -> Result<()> {
+        Ok(fs::write(self.dir.path().join(name), content)?)
+    }
+
     pub(super) fn file(&self, name: &str) -> String {
         fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
     }

@@ -133,7 +133,8 @@ async fn the_flags_for_http_history_tokens_and_the_log_take_effect() -> Result<(
     const LIST: &str = "POST /v3/cluster/member/list";
     let mut member = Member::new()?;
     let flags = "--host-whitelist=kv --cors=http://page --auto-compaction-retention=100ms --max-wals=5 \
-        --auth-token=jwt,priv-key=k,ttl=1s --log-outputs=stderr,log --listen-client-http-urls=http://";
+        --auth-token=jwt,sign-method=HS256,priv-key=k,ttl=1s --log-outputs=stderr,log --listen-client-http-urls=http://";
+    member.write("k", "a secret")?;
     member.spawn(["http"; 2], &format!("{flags}{}", member.address(EXTRA)))?;
     member.ready().await?;
     for (port, headers, expected) in [
@@ -154,6 +155,7 @@ async fn the_flags_for_http_history_tokens_and_the_log_take_effect() -> Result<(
 
     enable_auth(&client).await?;
     let token = client.call(AuthenticateRequest { name: "root".into(), password: "pw".into() }).await?.token;
+    ensure!(token.split('.').count() == 3, "no JSON web token");
     fails_soon(&client.with_metadata("token", &token)?, RangeRequest::key("k"), Status::INVALID_AUTH_TOKEN)
         .await?;
     ensure!(["log", "stderr"].iter().all(|file| member.file(file).contains("no effect in kvd: max-wals")));

@@ -3,7 +3,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,13 +18,16 @@ use quorumkv_secure::scram::{Hash, Verifier};
 
 use super::rig::{Client, Node, Rig, get, until};
 use super::{Limits, RANGE};
+use crate::call::Call;
 use crate::grpc;
 use crate::login::Credential;
-use crate::login::token::{self, Claims};
+use crate::login::token::{self, Claims, Presented};
+use crate::login::{Audience, Origin, Peer, auth_revision};
 use crate::messages::{
     AuthUserAddRequest, AuthenticateRequest, HEALTH_WATCH_PATH, LeaseKeepAliveRequest, PutRequest,
     RangeRequest, Rpc, TxnRequest, WatchCreateRequest, WatchRequest,
 };
+use crate::port::{JwtKeys, PortRules, TokenScheme};
 use crate::status::Status;
 use crate::store::{Accounts, Feed, Pending};
 
@@ -198,6 +201,40 @@ async fn an_expired_token_and_one_of_another_name_are_refused() {
         [Claims { expiry: token::now(), ..claims() }, Claims { user: "root".to_owned(), ..claims() }]
     {
         assert_eq!(log_in(&rig, &claims).await.call(RANGE, get(1)).await, Err(Status::INVALID_AUTH_TOKEN));
+    }
+}
+
+/// Whether a token is accepted on a new connection to a port with this scheme.
+async fn accepts(rig: &Rig, scheme: &TokenScheme, token: &str) -> Result<(), Status> {
+    let rules = Arc::new(PortRules { tokens: scheme.clone(), ..PortRules::default() });
+    let peer = Peer::at_port(([127, 0, 0, 1], 1).into(), None, rules, false);
+    let mut call = Call::new(Instant::now() + Duration::from_secs(60));
+    call.origin = Some(Origin::new(peer, "", Audience::Clients, Presented::in_header(token.as_bytes())));
+    rig.server.service.admit(&call).await
+}
+
+#[tokio::test]
+async fn a_simple_token_lasts_from_its_last_use_on_any_connection() {
+    let rig = closed_rig();
+    let scheme = |seconds| TokenScheme::Simple(Duration::from_secs(seconds));
+    let two_hours_old = sign(&rig, &Claims { expiry: token::now() - 3600, ..claims() });
+    assert_eq!(accepts(&rig, &scheme(300), &two_hours_old).await, Err(Status::INVALID_AUTH_TOKEN));
+    assert_eq!(accepts(&rig, &scheme(86_400), &two_hours_old).await, Ok(()));
+    assert_eq!(accepts(&rig, &scheme(300), &two_hours_old).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_json_web_token_ends_with_its_key_or_with_a_change_of_the_users() {
+    let rig = closed_rig();
+    let keys = |secret: &str| Arc::new(JwtKeys::new("HS256", Some(secret.as_bytes()), None, 300).unwrap());
+    let (ours, theirs) = (keys("ours"), keys("theirs"));
+    let revision = auth_revision(&rig.node.table().unwrap());
+    let jwt = |keys: &JwtKeys, revision| keys.sign(USER, revision, token::now()).unwrap().unwrap();
+    let scheme = TokenScheme::Jwt(Arc::clone(&ours));
+    assert_eq!(accepts(&rig, &scheme, &jwt(&ours, revision)).await, Ok(()));
+    assert_eq!(accepts(&rig, &scheme, &jwt(&ours, revision - 1)).await, Err(Status::AUTH_OLD_REVISION));
+    for token in [jwt(&theirs, revision), sign(&rig, &claims())] {
+        assert_eq!(accepts(&rig, &scheme, &token).await, Err(Status::INVALID_AUTH_TOKEN));
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use h2::SendStream;
 use h2::client::SendRequest;
-use quorumkv_protocol::access::{AccessTable, Identity};
+use quorumkv_protocol::access::{AccessTable, Actor, Identity};
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
@@ -213,11 +213,11 @@ impl Store for Node {
         Position::default()
     }
 
-    fn execute(&self, _: Command, _: Option<Identity>, _: Instant) -> Pending<'_, CommandResult> {
+    fn execute(&self, _: Command, _: Actor, _: Instant) -> Pending<'_, CommandResult> {
         refused()
     }
 
-    fn leases(&self, _: LeaseQuery, _: Option<Identity>, _: Instant) -> Pending<'_, LeaseAnswer> {
+    fn leases(&self, _: LeaseQuery, _: Actor, _: Instant) -> Pending<'_, LeaseAnswer> {
         refused()
     }
 
@@ -336,7 +336,7 @@ impl Accounts for Node {
 
     fn current_rights(&self, user: Identity, _: SocketAddr) -> Result<CurrentRights, Status> {
         let rights = self.table()?.rights(&user).map_err(|_| Status::PERMISSION_DENIED)?;
-        Ok(CurrentRights { rights, actor: Some(user) })
+        Ok(CurrentRights { rights, actor: user.into() })
     }
 
     fn exposed_port(&self) -> Option<SocketAddr> {
@@ -365,7 +365,7 @@ impl Cluster for Node {
         false
     }
 
-    fn change(&self, _: MemberChange, _: Instant) -> Pending<'_, u64> {
+    fn change(&self, _: MemberChange, _: Actor, _: Instant) -> Pending<'_, u64> {
         Box::pin(async { Err(Status::NO_LEADER) })
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span, Visitor};
@@ -36,11 +36,11 @@ impl Store for Replaced {
         Position::default()
     }
 
-    fn execute(&self, _: Command, _: Option<Identity>, _: Instant) -> Pending<'_, CommandResult> {
+    fn execute(&self, _: Command, _: Actor, _: Instant) -> Pending<'_, CommandResult> {
         refused()
     }
 
-    fn leases(&self, _: LeaseQuery, _: Option<Identity>, _: Instant) -> Pending<'_, LeaseAnswer> {
+    fn leases(&self, _: LeaseQuery, _: Actor, _: Instant) -> Pending<'_, LeaseAnswer> {
         refused()
     }
 

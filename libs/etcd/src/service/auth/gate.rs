@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
-use quorumkv_protocol::access::{AccessTable, Identity, Requirement, RowKey};
+use quorumkv_protocol::access::{AccessTable, Actor, Requirement, RowKey};
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_secure::{Event, Mode, Record};
@@ -14,8 +14,9 @@ use tokio::sync::watch;
 
 use super::needs::Guarded;
 use crate::call::Call;
-use crate::login::token::{self, Presented};
+use crate::login::token::Presented;
 use crate::login::{Audience, Origin, RetainedRequest, User};
+use crate::port::TokenScheme;
 use crate::service::Service;
 use crate::status::{Code, Status};
 use crate::store::CurrentRights;
@@ -54,12 +55,24 @@ impl Service {
     pub(crate) async fn admit(&self, call: &Call) -> Result<(), Status> {
         match &call.origin {
             // Boxed, because it would enlarge the future of every request.
-            Some(origin) if self.has_logins() => Box::pin(self.admit_origin(call, origin)).await,
+            Some(origin) if origin.token.is_some() || self.has_logins() => {
+                Box::pin(self.admit_origin(call, origin)).await
+            }
             _ => Ok(()),
         }
     }
 
     async fn admit_origin(&self, call: &Call, origin: &Origin) -> Result<(), Status> {
+        // The token may come from a node that is ahead of this one, and has enabled logins.
+        let simple = origin.token.as_ref().filter(|_| !self.has_logins()).map(Presented::parse);
+        if simple.is_some_and(|token| {
+            token.is_none_or(|token| token.claims.version > self.store.position().version)
+        }) {
+            let _ = self.catch_up(call).await;
+        }
+        if !self.has_logins() {
+            return Ok(());
+        }
         if self.accounts.login() == Mode::Require && !origin.peer.has_logged_in() {
             let _ = origin.login_permit.set(Arc::new(origin.peer.take_login_permit()?));
         }
@@ -77,7 +90,13 @@ impl Service {
             Err(_) if origin.audience == Audience::Anyone => Ok(()),
             Err(status) => Err(status),
         };
-        self.audited(call, admitted)
+        match self.audited(call, admitted) {
+            Err(status) if origin.audience == Audience::Watchers && status.asks_for_login() => {
+                origin.refusal.get_or_init(|| status);
+                Ok(())
+            }
+            admitted => admitted,
+        }
     }
 
     async fn user_of(
@@ -87,19 +106,51 @@ impl Service {
         presented: &Presented,
     ) -> Result<Arc<User>, Status> {
         let peer = &origin.peer;
-        peer.check_lifetime(presented)?;
+        let accept =
+            |user: &User, is_kept| user.accept(&*self.accounts, peer.address(), &peer.rules.tokens, is_kept);
         if let Some(user) = peer.remembered(presented) {
-            return user.current_rights(&*self.accounts, peer.address()).map(|_| user);
+            return accept(&user, true).map(|()| user);
         }
-        let token = presented.parse().filter(|token| token.claims.expiry > token::now());
-        let token = token.ok_or(Status::INVALID_AUTH_TOKEN)?;
-        if token.claims.version > self.store.position().version {
-            self.catch_up(call).await?;
-        }
-        let user = Arc::new(User::claimed(presented.clone(), token));
-        user.current_rights(&*self.accounts, peer.address())?;
+        let user = if let Some(user) = self.tokens.get(presented) {
+            accept(&user, false).map(|()| user)?
+        } else {
+            let user = self.claimed_user(call, presented, &peer.rules.tokens).await?;
+            accept(&user, false)?;
+            self.tokens.add(presented, user)
+        };
         peer.remember(&user);
         Ok(user)
+    }
+
+    /// The user that a token names, once this node knows as much about the users as the one that issued it.
+    async fn claimed_user(
+        &self,
+        call: &Call,
+        presented: &Presented,
+        scheme: &TokenScheme,
+    ) -> Result<User, Status> {
+        let reach = async |version| match version > self.store.position().version {
+            true => self.catch_up(call).await,
+            false => Ok(()),
+        };
+        if let TokenScheme::Jwt(keys) = scheme
+            && let Some(claims) = keys.verify(presented.as_bytes())
+        {
+            reach(Version::new(claims.revision)).await?;
+            return Ok(User::of_jwt(presented.clone(), claims, &*self.accounts.table()?));
+        }
+        let token = presented.parse().ok_or(Status::INVALID_AUTH_TOKEN)?;
+        reach(token.claims.version).await?;
+        Ok(User::claimed(presented.clone(), token))
+    }
+
+    /// Checks the token of a stream for a further request, as that of a new call.
+    pub(in crate::service) fn readmit(&self, call: &Call) -> Result<(), Status> {
+        let Some(Origin { peer, user, .. }) = call.origin.as_ref().filter(|_| self.has_logins()) else {
+            return Ok(());
+        };
+        user.get()
+            .map_or(Ok(()), |user| user.accept(&*self.accounts, peer.address(), &peer.rules.tokens, true))
     }
 
     /// Checks the request of an admitted call.
@@ -131,6 +182,10 @@ impl Service {
         call: &Call,
         handler: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
+        // Such a stream holds no watch, and answers each request with its refusal.
+        if call.origin.as_ref().is_some_and(|origin| origin.refusal.get().is_some()) {
+            return handler.await;
+        }
         let revoked = async {
             let mut changes = self.changes();
             loop {
@@ -156,12 +211,13 @@ impl Service {
         match (origin.user.get(), origin.audience) {
             (_, Audience::Anyone) => Ok(None),
             (Some(user), _) => user.current_rights(&*self.accounts, origin.peer.address()).map(Some),
-            (None, Audience::Clients) if mode == Mode::Allow => Ok(None),
+            (None, _) if let Some(refusal) = origin.refusal.get() => Err(refusal.clone()),
+            (None, Audience::Clients | Audience::Watchers) if mode == Mode::Allow => Ok(None),
             // Without `auth enable` there may be no user yet, and etcd's text would be a dead end.
             (None, Audience::Managers) if !super::is_enabled(&*self.accounts.table()?) => {
                 Err(Status::new(Code::PermissionDenied, MANAGERS_LOG_IN))
             }
-            (None, Audience::Clients | Audience::Managers) => Err(Status::USER_EMPTY),
+            (None, Audience::Clients | Audience::Watchers | Audience::Managers) => Err(Status::USER_EMPTY),
         }
     }
 
@@ -192,12 +248,16 @@ impl Service {
         if is_own || rights.check(&**request).is_ok() { Ok(()) } else { Err(Status::PERMISSION_DENIED) }
     }
 
-    /// The user whose rights the leader checks. Leases need no right to any key, so a name without a user, such as
-    /// the certificate of a removed one, is refused here.
-    async fn actor(&self, call: &Call) -> Result<Option<Identity>, Status> {
-        let known = || match self.current_rights(call)?.and_then(|current| current.actor) {
-            Some(actor) if actor.created == Version::ZERO => Err(Status::PERMISSION_DENIED),
-            actor => Ok(actor),
+    /// The actor that the leader judges. Leases need no right to any key, so a name without a user, such as the
+    /// certificate of a removed one, is refused here.
+    pub(in crate::service) async fn actor(&self, call: &Call) -> Result<Actor, Status> {
+        let known = || match self.current_rights(call)?.map(|current| current.actor) {
+            Some(Actor::User { identity, .. }) if identity.created == Version::ZERO => {
+                Err(Status::PERMISSION_DENIED)
+            }
+            Some(actor) => Ok(actor),
+            None if call.origin.is_some() => Ok(Actor::Anonymous),
+            None => Ok(Actor::Node),
         };
         match known() {
             Err(status) if status == Status::PERMISSION_DENIED => {
@@ -225,6 +285,7 @@ impl Service {
         query: LeaseQuery,
         deadline: Instant,
     ) -> Result<LeaseAnswer, Status> {
+        self.audited(call, self.readmit(call))?;
         let actor = self.audited(call, self.actor(call).await)?;
         self.audited(call, self.store.leases(query, actor, deadline).await)
     }

@@ -16,21 +16,23 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorumkv_protocol::access::{
-    AccessChange, AccessSettings, AccessTable, Edit, Hidden, ROOT_ROLE, Record, RowKey, is_name,
+    AccessChange, AccessSettings, AccessTable, Actor, Edit, Hidden, ROOT_ROLE, Record, RowKey, is_name,
 };
 use quorumkv_protocol::command::Command;
 use quorumkv_secure::scram::Bcrypt;
 use quorumkv_secure::{Event, Login, LoginError, Mode, Secret};
+use tokio::sync::oneshot;
 
 pub(crate) use self::needs::Guarded;
 use super::Service;
 use crate::call::Call;
-use crate::login::Credential;
 use crate::login::token::{self, Claims};
+use crate::login::{Credential, auth_revision};
 use crate::messages::{
     AuthDisableRequest, AuthEnableRequest, AuthResponse, AuthStatusRequest, AuthStatusResponse,
     AuthenticateRequest, AuthenticateResponse, ResponseHeader,
 };
+use crate::port::{JwtKeys, TokenScheme};
 use crate::status::{Code, Status};
 
 /// The user that etcd needs before it enables authentication.
@@ -42,7 +44,10 @@ const MECHANISM: &str = "etcd";
 const REQUIRED_BY_FLAG: &str = "kvd: this node runs with --login require, which no request turns off: \
     restart the nodes with --login off";
 
-const NAME_RULE: &str = "kvd: a name has 1 to 64 letters, digits and characters of ._-@";
+/// etcd's answer to a login at a node that has only a public key.
+const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
+
+const NAME_RULE: &str = "kvd: a name has at most 4,096 bytes";
 
 /// The changes that a procedure makes.
 #[derive(Default)]
@@ -85,8 +90,7 @@ impl Service {
                 auth_revision: 0,
             });
         }
-        // An etcd that never had a user is at revision 1 of its users.
-        let auth_revision = self.accounts.table()?.rows().map(|row| row.version.get()).max().unwrap_or(1);
+        let auth_revision = auth_revision(&*self.accounts.table()?);
         Ok(AuthStatusResponse { header: Some(self.present_header()), enabled, auth_revision })
     }
 
@@ -116,8 +120,45 @@ impl Service {
             let _ = self.add_verifier(call, &name, hash, password).await;
         }
         let (version, expiry) = (self.store.position().version, issued + token::LIFETIME.as_secs());
-        let token = Claims { version, expiry, user: name }.sign(&key, &fingerprint);
+        let token = match &origin.peer.rules.tokens {
+            TokenScheme::Jwt(keys) if self.accounts.has_jwt_everywhere() => {
+                self.sign_jwt(call, Arc::clone(keys), name, &fingerprint).await?
+            }
+            _ => Claims { version, expiry, user: name }.sign(&key, &fingerprint),
+        };
         Ok(AuthenticateResponse { header: Some(self.header(version)), token })
+    }
+
+    /// A token for a user whose password has this fingerprint. The login itself may have changed the table, so the
+    /// token has the present revision, if the password is still the same.
+    async fn sign_jwt(
+        &self,
+        call: &Call,
+        keys: Arc<JwtKeys>,
+        name: String,
+        fingerprint: &Secret,
+    ) -> Result<String, Status> {
+        let (security, table) = (self.accounts.security(), self.accounts.table()?);
+        let credential = Credential::of(&name, security, &security.users(), &table);
+        if credential.is_none_or(|now| now.fingerprint.expose() != fingerprint.expose()) {
+            return Err(Status::AUTH_FAILED);
+        }
+        let revision = auth_revision(&table);
+        match self.compute(call, move || keys.sign(&name, revision, token::now())).await? {
+            Some(signed) => signed.map_err(|error| Status::new(Code::Internal, format!("kvd: {error}"))),
+            None => Err(Status::new(Code::Unknown, VERIFY_ONLY)),
+        }
+    }
+
+    /// Computes a stored password or a signature away from the async threads.
+    async fn compute<T: Send + 'static>(
+        &self,
+        call: &Call,
+        compute: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let (done, computed) = oneshot::channel();
+        self.store.spawn_blocking(Box::new(move || drop(done.send(compute()))), call.deadline).await?;
+        computed.await.map_err(|_| Status::STOPPED)
     }
 
     /// The key of the cluster's tokens. The first login makes it, if `AuthEnable` has not.
@@ -130,7 +171,7 @@ impl Service {
             }
             let settings = Some(AccessSettings { token_key: Some(new_key()), ..settings });
             let command = Plan { edits: Vec::new(), settings }.into_command(&table);
-            match self.store.execute(command, None, deadline).await {
+            match self.store.execute(command, Actor::Node, deadline).await {
                 Ok(_) => {}
                 Err(status) if status == Status::AUTH_OLD_REVISION => self.store.barrier(deadline).await?,
                 Err(status) => return Err(status),

@@ -48,7 +48,8 @@ guarded! {
         |delete, require| write(&span(&delete.key, &delete.range_end), delete.prev_kv, require);
     Clients TxnRequest: txn;
     // Each watch of a stream, and the keys of a lease, are checked when they are known.
-    Clients WatchRequest | LeaseGrantRequest | LeaseRevokeRequest | LeaseKeepAliveRequest
+    Watchers WatchRequest: |_, _| Ok(());
+    Clients LeaseGrantRequest | LeaseRevokeRequest | LeaseKeepAliveRequest
         | LeaseTimeToLiveRequest | LeaseLeasesRequest: |_, _| Ok(());
     Clients LockRequest | CampaignRequest | LeaderRequest:
         |queue, require| require(Requirement::Prefix(Right::Read, &prefix_of(&queue.name)));

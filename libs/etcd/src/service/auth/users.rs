@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::access::{AccessTable, Hidden, ROOT_ROLE, Record, RowKey, User};
+use quorumkv_protocol::access::{AccessTable, Actor, Hidden, ROOT_ROLE, Record, RowKey, User};
 use quorumkv_secure::Secret;
 use quorumkv_secure::scram::{Bcrypt, Verifier};
-use tokio::sync::oneshot;
 
 use super::{Plan, ROOT_USER, check_name, is_enabled};
 use crate::call::Call;
@@ -156,7 +155,7 @@ impl Service {
         if let Some((_, sentence)) = faults.into_iter().find(|(is_present, _)| *is_present) {
             return Err(Status::new(Code::InvalidArgument, sentence));
         }
-        self.derive(call, move || match hash {
+        self.compute(call, move || match hash {
             Some(hash) if password.is_empty() => hash.expose().to_owned(),
             // With etcd's kind of hash, the password works in a snapshot too.
             _ if keeps_bcrypt && Bcrypt::identifies(&password) => {
@@ -165,6 +164,7 @@ impl Service {
             _ => Verifier::for_secret(&Secret::new(password)).to_text(),
         })
         .await
+        .map(Hidden::new)
     }
 
     /// Adds a SCRAM verifier to a hash from etcd that the password has just matched, for logins on the native port.
@@ -176,28 +176,17 @@ impl Service {
         password: String,
     ) -> Result<(), Status> {
         let checked = Some(Hidden::new(hash.expose()));
-        let verifier = Some(self.derive(call, move || hash.with_verifier(&Secret::new(password))).await?);
+        let verifier =
+            Some(Hidden::new(self.compute(call, move || hash.with_verifier(&Secret::new(password))).await?));
         let table = self.accounts.table()?;
         let user = existing(&table, name)?;
         if user.verifier == checked {
             let command = put(&table, User { verifier, ..user }).into_command(&table);
             self.store
-                .execute(command, None, call.deadline.min(Instant::now() + ADD_VERIFIER_TIMEOUT))
+                .execute(command, Actor::Node, call.deadline.min(Instant::now() + ADD_VERIFIER_TIMEOUT))
                 .await?;
         }
         Ok(())
-    }
-
-    /// Computes a stored password away from the async threads.
-    async fn derive(
-        &self,
-        call: &Call,
-        compute: impl FnOnce() -> String + Send + 'static,
-    ) -> Result<Hidden, Status> {
-        let (done, derived) = oneshot::channel();
-        let derive = move || drop(done.send(compute()));
-        self.store.spawn_blocking(Box::new(derive), call.deadline).await?;
-        derived.await.map(Hidden::new).map_err(|_| Status::STOPPED)
     }
 }
 

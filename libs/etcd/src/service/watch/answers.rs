@@ -8,13 +8,10 @@ use quorumkv_protocol::watch::{self as native, EventKind};
 
 use crate::messages::event::EventType;
 use crate::messages::{Event, ResponseHeader, WatchResponse};
+use crate::status::Status;
 
 /// The id of an answer that concerns no watch, or all.
 pub(super) const NO_WATCH: i64 = -1;
-
-/// The reason for a watch of forbidden keys. etcd prints the whole error, and clientv3 compares the text.
-pub(super) const PERMISSION_DENIED: &str =
-    "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// The size of an answer. Most clients take 4 MiB.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -54,6 +51,11 @@ pub(super) fn canceled(watch_id: i64, revision: Version, reason: &str) -> WatchR
 
 pub(super) fn refused(revision: Version, reason: &str) -> WatchResponse {
     WatchResponse { created: true, ..canceled(NO_WATCH, revision, reason) }
+}
+
+/// The reason for a watch that is refused. etcd prints the whole error, and its clients compare the text.
+pub(super) fn reason(refusal: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", refusal.code, refusal.message)
 }
 
 pub(super) fn compacted(watch_id: i64, oldest: Version) -> WatchResponse {

@@ -201,8 +201,8 @@ impl Session<'_> {
         if let RequestUnion::CreateRequest(create) = &request {
             match self.may_read(&span_of(create)) {
                 Ok(()) => {}
-                Err(status) if status == Status::PERMISSION_DENIED => {
-                    return Ok(vec![answers::refused(present, answers::PERMISSION_DENIED)]);
+                Err(status) if status == Status::PERMISSION_DENIED || status.asks_for_login() => {
+                    return Ok(vec![answers::refused(present, &answers::reason(&status))]);
                 }
                 Err(status) => return Err(status),
             }
@@ -211,12 +211,16 @@ impl Session<'_> {
     }
 
     fn may_read(&self, span: &Span) -> Result<(), Status> {
-        self.service
-            .audited(self.call, self.service.permit(self.call, [Requirement::Span(Right::Read, span)]))
+        let (service, call) = (self.service, self.call);
+        let permit = |()| service.permit(call, [Requirement::Span(Right::Read, span)]);
+        service.audited(call, service.readmit(call).and_then(permit))
     }
 
     /// Cancels the watches that a change of the client's rights has made forbidden.
     async fn review(&mut self) -> Result<(), Status> {
+        if self.watches.is_empty() {
+            return Ok(());
+        }
         let (service, call) = (self.service, self.call);
         let Some(current) = service.audited(call, service.current_rights(call))? else { return Ok(()) };
         if self.checked.as_ref().is_some_and(|checked| Arc::ptr_eq(checked, &current.rights)) {

@@ -158,7 +158,7 @@ impl Watches {
         let forbidden: Vec<i64> = forbidden.map(|(&id, _)| id).collect();
         let cancel = |id| {
             self.remove(id);
-            answers::canceled(id, present, answers::PERMISSION_DENIED)
+            answers::canceled(id, present, &answers::reason(&Status::PERMISSION_DENIED))
         };
         forbidden.into_iter().map(cancel).collect()
     }
@@ -180,6 +180,10 @@ impl Watches {
         let cursor = self.feed.cursor(None).filter(|&cursor| cursor >= awaited)?;
         self.progress_requests.pop_front();
         Some(answers::progress(NO_WATCH, self.feed.revision_at(cursor).max(awaited)))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.watches.is_empty()
     }
 
     pub(super) fn is_notifying(&self) -> bool {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_protocol::access::{AccessChange, Edit, Grant, Identity, Record, Role, RowKey, Scope, User};
+use quorumkv_protocol::access::{
+    AccessChange, Actor, Edit, Grant, Identity, Record, Role, RowKey, Scope, User,
+};
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::hello::TRANSACTIONS;
@@ -63,7 +65,10 @@ impl Cluster {
     fn command_as(&mut self, id: NodeId, user: Option<Identity>, command: Command) {
         let request =
             CommandRequest { request: self.next_request(), floor: 1, since: Version::ZERO, command };
-        self.request(id, Asked::Write(Proposal { request, user }));
+        self.request(
+            id,
+            Asked::Write(Proposal { request, actor: user.map_or(Actor::Anonymous, Actor::from) }),
+        );
     }
 
     /// Puts all `key=value` pairs, with the lease, if none of the keys exists.
@@ -84,7 +89,12 @@ impl Cluster {
         let (token, deadline) = (self.token(None), self.now + CLIENT_TIMEOUT);
         self.input(
             id,
-            Input::Lease { token, query: LeaseQuery::Renew { leases: vec![lease] }, user: None, deadline },
+            Input::Lease {
+                token,
+                query: LeaseQuery::Renew { leases: vec![lease] },
+                actor: Actor::Anonymous,
+                deadline,
+            },
         );
     }
 

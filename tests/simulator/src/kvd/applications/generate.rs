@@ -2,6 +2,7 @@
 //! renewals come at any time up to shortly after the expiry.
 
 use bytes::Bytes;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::history::Retention;
@@ -29,14 +30,16 @@ enum Access {
 
 impl World {
     pub(crate) fn compose_operation(&mut self, client: u64) -> Operation {
-        let mut user = self.compose_user(client);
+        let mut actor = self.compose_actor(client);
         let due = self.due_leases();
         if !due.is_empty() {
-            return Operation::Renew(due, user);
+            return Operation::Renew(due, actor);
         }
         let command = match self.rng.u8(0..100) {
             0..12 if self.applications.users.is_some() => {
-                user = user.filter(|_| self.chance(1, 5));
+                if !self.chance(1, 5) {
+                    actor = Actor::Node;
+                }
                 self.compose_access_change()
             }
             0..20 => return self.compose_query(client),
@@ -54,8 +57,8 @@ impl World {
         };
         let (request, floor, since) = self.next_request(client);
         self.clients.history.asks(request, None);
-        self.invariants.serial.asks(request, command.clone(), user.clone());
-        Operation::Command(Proposal { request: CommandRequest { request, floor, since, command }, user })
+        self.invariants.serial.asks(request, command.clone(), actor.clone());
+        Operation::Command(Proposal { request: CommandRequest { request, floor, since, command }, actor })
     }
 
     fn due_leases(&mut self) -> Vec<LeaseId> {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use quorumkv_kv::{EvaluationError, query, replay_gets};
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::mutation::Outcome;
@@ -103,14 +103,14 @@ struct HeldLease {
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     Command(Proposal),
-    Renew(Vec<LeaseId>, Option<Identity>),
+    Renew(Vec<LeaseId>, Actor),
     Query(Transaction, ReadPoint),
 }
 
 impl Operation {
-    const fn user(&self) -> Option<&Identity> {
+    const fn actor(&self) -> Option<&Actor> {
         match self {
-            Self::Command(Proposal { user, .. }) | Self::Renew(_, user) => user.as_ref(),
+            Self::Command(Proposal { actor, .. }) | Self::Renew(_, actor) => Some(actor),
             Self::Query(..) => None,
         }
     }
@@ -140,12 +140,12 @@ impl World {
             return self.client_answered(token, Reply::NotUpgraded { members: vec![id] });
         }
         let input = match operation {
-            Operation::Command(Proposal { request, user: Some(user) }) if token.0.is_multiple_of(3) => {
-                Input::Write { token, request: users::forwarded(user, request), deadline }
+            Operation::Command(Proposal { request, actor }) if token.0.is_multiple_of(3) => {
+                Input::Write { token, request: users::forwarded(actor, request), deadline }
             }
             Operation::Command(request) => Input::Write { token, request, deadline },
-            Operation::Renew(leases, user) => {
-                Input::Lease { token, query: LeaseQuery::Renew { leases }, user, deadline }
+            Operation::Renew(leases, actor) => {
+                Input::Lease { token, query: LeaseQuery::Renew { leases }, actor, deadline }
             }
             Operation::Query(_, ReadPoint::Since(version)) => {
                 let applied = node.process.as_ref().map(|process| process.store.borrow().applied.version);

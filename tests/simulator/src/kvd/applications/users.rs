@@ -9,8 +9,8 @@ use bytes::BytesMut;
 use quorumkv_kv::StateView;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{
-    AccessChange, AccessTable, Denial, Edit, Grant, Identity, ROOT_ROLE, Record, Role, Scope, User,
-    UserRequest,
+    AccessChange, AccessSettings, AccessTable, Actor, Denial, Edit, ForwardedRequest, Grant, Hidden,
+    ROOT_ROLE, Record, Role, Scope, Stamp, User, UserRequest,
 };
 use quorumkv_protocol::client::WriteRequest;
 use quorumkv_protocol::command::{Command, CommandRequest};
@@ -31,8 +31,8 @@ const ROLES: [&str; 2] = ["r0", "r1"];
 /// What the applications of a run with users remember.
 #[derive(Default)]
 pub(crate) struct Users {
-    /// The login of each client. It outlives the removal of its user.
-    logins: BTreeMap<u64, Identity>,
+    /// The login of each client. It outlives the removal of its user, and its password.
+    logins: BTreeMap<u64, Actor>,
     attempts: BTreeMap<Token, Attempt>,
 }
 
@@ -45,27 +45,37 @@ struct Attempt {
 }
 
 impl World {
-    /// The user of a client's next request; `None` for an administrator that needs no state.
-    pub(super) fn compose_user(&mut self, client: u64) -> Option<Identity> {
-        self.applications.users.as_ref()?;
-        if self.chance(1, 5) {
-            return None;
+    /// The actor of a client's next request. The node that it reaches may lag, so it can be outdated in any way.
+    pub(super) fn compose_actor(&mut self, client: u64) -> Actor {
+        if self.applications.users.is_none() {
+            return Actor::Anonymous;
+        }
+        if self.chance(1, 4) {
+            return if self.rng.bool() { Actor::Node } else { Actor::Anonymous };
         }
         let (name, reconnects) = (self.one_of(USERS), self.chance(1, 6));
-        let rows = self.invariants.serial.rows.0.get(&Record::User(User::new(name)).key());
-        let new = Identity { name: name.into(), created: rows.map_or(Version::ZERO, |row| row.created) };
-        let logins = &mut self.applications.users.as_mut()?.logins;
+        let table: AccessTable = self.invariants.serial.rows.0.values().cloned().collect();
+        let stamp =
+            self.one_of([None, Some(Stamp::of_password(&table, name)), Some(Stamp::of_token(&table, name))]);
+        let logins = &mut self.applications.users.as_mut().expect("the run has users").logins;
         if reconnects {
             logins.remove(&client);
         }
-        Some(logins.entry(client).or_insert(new).clone())
+        logins.entry(client).or_insert(Actor::User { identity: table.identity(name), stamp }).clone()
     }
 
     /// A change that is based on the committed rows, so that concurrent ones conflict.
     pub(super) fn compose_access_change(&mut self) -> Command {
         let mut edits: Vec<Edit> = Vec::new();
         for _ in 0..self.rng.u8(1..3) {
-            let record = if self.rng.bool() { self.compose_role() } else { self.compose_user_record() };
+            let record = match self.rng.u8(0..9) {
+                0 => Record::Settings(AccessSettings {
+                    auth_enabled: self.rng.bool(),
+                    token_key: self.compose_secret(),
+                }),
+                1..5 => self.compose_role(),
+                _ => self.compose_user_record(),
+            };
             let key = record.key();
             let expected = self.invariants.serial.rows.0.get(&key).map_or(Version::ZERO, |row| row.version);
             if edits.iter().all(|edit| edit.key() != key) {
@@ -100,7 +110,12 @@ impl World {
         let mut roles: Vec<&str> = ROLES.into_iter().filter(|_| self.chance(2, 3)).collect();
         roles.extend(self.chance(1, 20).then_some(ROOT_ROLE));
         let roles = roles.into_iter().map(str::to_owned).collect();
-        Record::User(User { roles, ..User::new(self.one_of(USERS)) })
+        Record::User(User { roles, verifier: self.compose_secret(), ..User::new(self.one_of(USERS)) })
+    }
+
+    /// Most changes keep a secret, so that logins last.
+    fn compose_secret(&mut self) -> Option<Hidden> {
+        self.chance(1, 4).then(|| Hidden::new("another"))
     }
 
     /// An operation has reached a running node.
@@ -126,8 +141,8 @@ impl World {
     ) {
         let attempt = self.applications.users.as_mut().and_then(|users| users.attempts.remove(&token));
         let is_refusal = matches!(reply, Reply::NotPermitted(_));
-        let (Some(attempt), Some(user)) = (attempt, operation.user()) else {
-            return assert!(!is_refusal, "{operation:?} has no user, and is refused");
+        let (Some(attempt), Some(actor)) = (attempt, operation.actor()) else {
+            return assert!(!is_refusal, "{operation:?} has no actor, and is refused");
         };
         self.summary.denials += u64::from(is_refusal);
         self.summary.permitted += u64::from(matches!(reply, Reply::Written { .. }));
@@ -142,10 +157,10 @@ impl World {
             // The keys of the lease may have changed since.
             (_, Reply::NotPermitted(Denial::Lease(..))) => true,
             (Operation::Command(proposal), Reply::NotPermitted(_)) => {
-                !rows.permit(user, &proposal.request.command, |_| Vec::new())
+                !rows.permit(actor, &proposal.request.command, |_| Vec::new())
             }
-            (_, Reply::NotPermitted(_)) => rows.roles_of(user).is_none(),
-            (_, Reply::Lease(_)) => rows.roles_of(user).is_some(),
+            (_, Reply::NotPermitted(_)) => rows.roles_of(actor).is_none(),
+            (_, Reply::Lease(_)) => rows.roles_of(actor).is_some(),
             _ => true,
         };
         assert!(is_right, "{id} answers {operation:?} with {reply:?}, and has {rows:?}");
@@ -163,20 +178,23 @@ impl World {
     }
 }
 
-/// A user's command as the leader receives it from a node that forwards it.
-pub(super) fn forwarded(user: Identity, request: CommandRequest) -> Proposal {
-    let request = match request {
+/// A command as the leader receives it from a node that forwards it.
+pub(super) fn forwarded(actor: Actor, request: CommandRequest) -> Proposal {
+    let request = ForwardedRequest::Single(match request {
         CommandRequest { request, floor, since, command: Command::Write(write) } => {
             UserRequest::Write(WriteRequest { request, floor, since, write })
         }
         request => UserRequest::Command(request),
-    };
+    });
     let mut body = BytesMut::new();
-    frame::encode_body(&ExtensionRequest::As { user, request }, &mut body);
-    let (user, request) = match frame::decode(&body) {
-        Ok(ExtensionRequest::As { user, request: UserRequest::Write(write) }) => (user, write.into()),
-        Ok(ExtensionRequest::As { user, request: UserRequest::Command(command) }) => (user, command),
+    frame::encode_body(&ExtensionRequest::Forwarded { actor, request }, &mut body);
+    let Ok(ExtensionRequest::Forwarded { actor, request }) = frame::decode(&body) else {
+        panic!("a forwarded command is decoded as something else")
+    };
+    let request = match request {
+        ForwardedRequest::Single(UserRequest::Write(write)) => write.into(),
+        ForwardedRequest::Single(UserRequest::Command(command)) => command,
         other => panic!("a forwarded command is decoded as {other:?}"),
     };
-    Proposal { request, user: mutant!(ForwardedUserIgnored => None, else Some(user)) }
+    Proposal { request, actor: mutant!(ForwardedUserIgnored => Actor::Node, else actor) }
 }

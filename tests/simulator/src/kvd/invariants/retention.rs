@@ -38,6 +38,8 @@ impl Retention {
     ) -> bool {
         self.committed.push(now);
         let (at, mark) = (entry.id, after.compacted);
+        // An upgrade has an invariant of its own.
+        let before = ClusterSettings { protocol: after.protocol, ..before };
         let is_automatic = entry.completion().is_none() && after != before;
         if is_automatic {
             assert_eq!(after, ClusterSettings { compacted: mark, ..before }, "{at} changes the settings");

@@ -1,4 +1,4 @@
-//! A user's command is committed only if the committed state before it permits it, and every change of users and
+//! A command is committed only if the committed state before it permits it, and every change of users and
 //! roles has the effect of a serial execution (docs/design/access.md).
 //!
 //! The oracle shares no code with the replica: it tries every key at which a span or a grant can begin or end.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorumkv_protocol::access::{
-    AccessChange, Action, Identity, ROOT_ROLE, Record, Right, Role, Row, RowChange, RowKey, Scope,
+    AccessChange, AccessTable, Action, Actor, ROOT_ROLE, Record, Right, Role, Row, RowChange, RowKey, Scope,
 };
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::Command;
@@ -26,14 +26,14 @@ impl<'a> FromIterator<&'a Row> for Rows {
 }
 
 impl Rows {
-    /// Whether the user may execute the command. `keys_of` lists the keys of a lease.
+    /// Whether the actor may execute the command. `keys_of` lists the keys of a lease.
     pub(crate) fn permit(
         &self,
-        user: &Identity,
+        actor: &Actor,
         command: &Command,
         keys_of: impl Fn(LeaseId) -> Vec<Span>,
     ) -> bool {
-        let Some(roles) = self.roles_of(user) else { return false };
+        let Some(roles) = self.roles_of(actor) else { return false };
         let may = |right, span: &Span| is_granted(&roles, right, span);
         let may_use = |lease| keys_of(lease).iter().all(|key| may(Right::Write, key));
         let may_take = |step: &Step| match step {
@@ -61,8 +61,22 @@ impl Rows {
             }
     }
 
-    /// The roles of a user; `None` if it was removed.
-    pub(crate) fn roles_of(&self, user: &Identity) -> Option<Vec<Role>> {
+    /// The roles of an actor; `None` if its login has ended, or if it needs one.
+    pub(crate) fn roles_of(&self, actor: &Actor) -> Option<Vec<Role>> {
+        let is_closed =
+            |row: &Row| matches!(&row.record, Record::Settings(settings) if settings.auth_enabled);
+        let (user, stamp) = match actor {
+            Actor::Anonymous if self.0.values().any(is_closed) => return None,
+            Actor::Anonymous | Actor::Node => {
+                return Some(vec![Role { admin: true, ..Role::new(ROOT_ROLE) }]);
+            }
+            Actor::User { identity, stamp } => (identity, stamp),
+        };
+        // Only the checksum is that of the replica.
+        let table = || self.0.values().cloned().collect::<AccessTable>();
+        if stamp.is_some_and(|stamp| !stamp.is_current(&table(), &user.name)) {
+            return None;
+        }
         let row = self.0.get(&RowKey::User(user.name.to_string()));
         if user.created != Version::ZERO && row.map(|row| row.created) != Some(user.created) {
             return None;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use quorumkv_protocol::access::Identity;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::history::ClusterSettings;
@@ -29,7 +29,7 @@ pub(super) type Leases = BTreeMap<LeaseId, bool>;
 
 /// The serial execution of the committed log.
 pub(crate) struct Serial {
-    commands: BTreeMap<RequestId, (Command, Option<Identity>)>,
+    commands: BTreeMap<RequestId, (Command, Actor)>,
     /// The keys at each version, starting with zero.
     states: Vec<Rc<Keys>>,
     reads: BTreeMap<Version, Vec<RangeResult>>,
@@ -50,8 +50,8 @@ impl Serial {
         }
     }
 
-    pub(crate) fn asks(&mut self, request: RequestId, command: Command, user: Option<Identity>) {
-        self.commands.insert(request, (command, user));
+    pub(crate) fn asks(&mut self, request: RequestId, command: Command, actor: Actor) {
+        self.commands.insert(request, (command, actor));
     }
 
     /// The last version that was executed.
@@ -82,20 +82,18 @@ impl Serial {
         if let Body::Write(mutation) = &*entry.body
             && let Some(completion) = mutation.completion
         {
-            let (command, user) =
+            let (command, actor) =
                 self.commands.remove(&completion.request).expect("it was sent, and is executed once");
             let keys_of = |lease| {
                 let attached = keys.values().filter(|item| item.lease == Some(lease));
                 attached.map(|item| Span::Key(item.key.clone())).collect()
             };
-            if let Some(user) = user {
-                let is_permitted = self.rows.permit(&user, &command, keys_of);
-                assert!(
-                    is_permitted,
-                    "{} executes {command:?}, which {user:?} may not: {:?}",
-                    entry.id, self.rows
-                );
-            }
+            let is_permitted = self.rows.permit(&actor, &command, keys_of);
+            assert!(
+                is_permitted,
+                "{} executes {command:?}, which {actor:?} may not: {:?}",
+                entry.id, self.rows
+            );
             match &command {
                 Command::Access(change) => self.rows.commit(entry, change, completion.outcome),
                 command => self.check_command(entry, command, completion.outcome, &mut settings),
