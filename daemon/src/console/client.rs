@@ -1,6 +1,5 @@
 //! The client of one HTTP request. All that a page reads or writes passes the checks of the native port.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +8,6 @@ use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response as HttpResponse};
 use bytes::Bytes;
 use maud::Markup;
-use quorumkv_console::guard::host_name;
 use quorumkv_console::query::Query;
 use quorumkv_keys::versions::time_text;
 use quorumkv_protocol::Version;
@@ -24,6 +22,7 @@ use tokio::sync::oneshot;
 
 use super::Console;
 use super::page::{Outcome, Page, sentence};
+use super::proxy::is_proxied;
 use super::reports::REPORT_PATH;
 use crate::node::{DAMAGED_STATE, Node, Principal, Session, unreadable, users_unknown};
 use crate::serve::{LocalClient, blocking_slot};
@@ -247,14 +246,4 @@ async fn check_password(
             (StatusCode::TOO_MANY_REQUESTS, sentence(&error.to_string())).into_response()
         }
     })
-}
-
-/// Whether a request has passed a proxy, which connects from loopback for clients that are anywhere.
-fn is_proxied(request: &Request<()>) -> bool {
-    let host = host_name(request);
-    let is_loopback =
-        host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let headers = request.headers();
-    !is_loopback
-        || ["forwarded", "x-forwarded-for", "x-real-ip"].into_iter().any(|name| headers.contains_key(name))
 }

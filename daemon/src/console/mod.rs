@@ -6,6 +6,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `client` | the login, and the requests that a page makes in its user's name |
+//! | `proxy` | whether a visitor on loopback is on this machine |
 //! | `store` | those requests as the store of `quorumkv_keys` |
 //! | `page` | a page, or the problem that is shown in its place |
 //! | `reports`, `traffic` | what the nodes report of each other; this node's rates and latencies |
@@ -19,6 +20,7 @@ pub(crate) mod controls;
 mod keys;
 mod leases;
 mod page;
+mod proxy;
 mod reports;
 mod store;
 mod traffic;

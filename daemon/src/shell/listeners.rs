@@ -1,7 +1,7 @@
 //! The ports of a node. All are bound before the storage is opened, so that a taken one ends the start at once.
 
 use std::fs;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use quorumkv_server::listener::{ListenError, Listener};
 
@@ -54,17 +54,30 @@ fn bind_as_go(address: SocketAddr) -> Result<Listener, ListenError> {
     Listener::bind(address.ip(), address.port())
 }
 
+/// Without a login, only visitors on loopback may edit, so the console listens there too. Another node on the same
+/// machine may have been first.
+fn bind_with_loopback(host: IpAddr, port: u16) -> Result<Listener, ListenError> {
+    let listener = Listener::bind(host, port)?;
+    let local = (!host.is_loopback() && !host.is_unspecified())
+        .then(|| Listener::bind(Ipv4Addr::LOCALHOST.into(), port));
+    Ok(local.into_iter().flatten().fold(listener, Listener::merged))
+}
+
 fn bind_console(config: &Config) -> Result<Option<Listener>, ListenError> {
     let (host, admin_host) = (config.common.host, config.common.admin_host);
     // An admin port may be open to a network that should see metrics, and no keys.
     let default_host = if admin_host.is_loopback() { admin_host } else { host };
     let problem = match config.console.port {
         ConsolePort::Off => return Ok(None),
-        ConsolePort::Given(port) => return Listener::bind(admin_host, port).map(Some),
+        // Under etcd's command line, the console exists only where clients are on loopback, and must add no way in.
+        ConsolePort::Given(port) if config.etcd_mode.is_some() => {
+            return Listener::bind(default_host, port).map(Some);
+        }
+        ConsolePort::Given(port) => return bind_with_loopback(admin_host, port).map(Some),
         ConsolePort::Default(None) => {
             "its default port would be above 65535, or that of another server".to_owned()
         }
-        ConsolePort::Default(Some(port)) => match Listener::bind(default_host, port) {
+        ConsolePort::Default(Some(port)) => match bind_with_loopback(default_host, port) {
             Ok(listener) => return Ok(Some(listener)),
             Err(ListenError { address, source }) => format!("{address} is not available ({source})"),
         },
