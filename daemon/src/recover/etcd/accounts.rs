@@ -1,4 +1,4 @@
-//! etcd's users and roles as kvd's. No user gains a right, and whatever is left out is named.
+//! etcd's users and roles as kvd's. A copy that would lose one of them is refused.
 
 use quorumkv_etcd::messages::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthUserGetRequest, AuthUserListRequest, AuthenticateRequest,
@@ -18,6 +18,9 @@ use crate::recover::new::CLOSED;
 const NO_ADMINISTRATOR: &str = "no administrator has a password in the copy: log in with a certificate, or start the nodes \
     with --admins NAME and a --users file that has this name (without TLS, add --login allow)";
 
+/// How many losses an error names.
+const NAMED_LOSSES: usize = 10;
+
 /// The users and roles that kvd can hold.
 #[derive(Default)]
 pub(in crate::recover) struct Accounts {
@@ -30,6 +33,7 @@ pub(in crate::recover) struct Accounts {
     /// Whether the users have their hashes, so that one without a password had none in etcd.
     has_hashes: bool,
     bytes: usize,
+    /// What etcd does not give out, or kvd cannot hold.
     losses: Vec<String>,
 }
 
@@ -47,8 +51,7 @@ impl Accounts {
             Err(status) if status.code == Code::Unimplemented => return Ok(Self::default()),
             Err(status) => {
                 accounts.losses.push(format!(
-                    "other users and their roles are not copied, because etcd does not list them ({status}): give \
-                     --user or --cert of a user with the role root"
+                    "etcd does not list them ({status}), which needs --user or --cert of a user with the role root"
                 ));
                 (accounts.login.iter().map(|login| login.name.clone()).collect(), Vec::new())
             }
@@ -98,6 +101,17 @@ impl Accounts {
         accounts
     }
 
+    /// Fails unless every user, role and right is carried.
+    pub(in crate::recover) fn check(&self) -> Result<(), EtcdError> {
+        let Some(first) = self.losses.get(..self.losses.len().min(NAMED_LOSSES)).filter(|it| !it.is_empty())
+        else {
+            return Ok(());
+        };
+        let more = self.losses.len() - first.len();
+        let more = if more > 0 { format!("; and {more} more") } else { String::new() };
+        Err(EtcdError::UnfitAccounts(first.join("; ") + &more))
+    }
+
     /// The rows of the new cluster.
     pub(in crate::recover) fn records(&self, is_closed: bool) -> Vec<Record> {
         let user = |user: &User| {
@@ -115,7 +129,7 @@ impl Accounts {
 
     /// Warnings about the users and roles that will not work as in etcd.
     pub(in crate::recover) fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.losses.clone();
+        let mut warnings = Vec::new();
         let lacking: Vec<_> =
             self.users.iter().filter(|user| self.password(user).is_none()).map(|user| &*user.name).collect();
         if !lacking.is_empty() && !self.has_hashes {
@@ -151,17 +165,9 @@ impl Accounts {
     }
 
     fn add_role(&mut self, name: &str, permissions: &[Permission]) {
-        let mut role = Role { admin: name == ROOT_ROLE, ..Role::new(name) };
-        for permission in permissions {
-            match permission.grant() {
-                Some(grant) => role.grants.push(grant),
-                None => self.lose(
-                    "a permission of role",
-                    name,
-                    format!("its range from {:?} has no keys", item::name(&permission.key)),
-                ),
-            }
-        }
+        // A range without keys, which etcd 3.4 accepts, gives no right.
+        let grants = permissions.iter().filter_map(Permission::grant).collect();
+        let role = Role { admin: name == ROOT_ROLE, grants, ..Role::new(name) };
         match self.reserve(&Record::Role(role.clone())) {
             Ok(()) => self.roles.push(role),
             Err(reason) => self.lose("role", name, reason),
@@ -190,7 +196,7 @@ impl Accounts {
     }
 
     fn lose(&mut self, kind: &str, name: &str, reason: impl std::fmt::Display) {
-        self.losses.push(format!("{kind} {} is not copied: {reason}", item::name(name.as_bytes())));
+        self.losses.push(format!("{kind} {}: {reason}", item::name(name.as_bytes())));
     }
 }
 
@@ -199,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_kvd_cannot_hold_is_named_and_grants_nothing() {
+    fn every_name_is_carried_and_what_kvd_cannot_hold_is_refused() {
         let mut accounts = Accounts { is_enabled: true, ..Accounts::default() };
         let range = |key: &'static str, end: &'static str| Permission {
             perm_type: 0,
@@ -207,22 +213,20 @@ mod tests {
             range_end: end.into(),
         };
         accounts.add_role("app", &[range("a", "b"), range("z", "a")]);
-        accounts.add_role("team:a", &[]);
-        for name in ["admin", "system:node"] {
-            accounts.add_user(User { roles: vec!["app".into(), "team:a".into()], ..User::new(name) });
-        }
-        assert_eq!(accounts.users, [User { roles: vec!["app".into()], ..User::new("admin") }]);
-        assert_eq!((accounts.roles.len(), accounts.roles[0].grants.len()), (1, 1));
+        accounts.add_role("team/a b", &[]);
+        let users = ["admin", "system:node"]
+            .map(|name| User { roles: vec!["app".into(), "team/a b".into()], ..User::new(name) });
+        users.iter().for_each(|user| accounts.add_user(user.clone()));
+        accounts.check().unwrap();
+        assert_eq!(accounts.users, users);
+        assert_eq!((accounts.roles.len(), accounts.roles[0].grants.len()), (2, 1));
         let warnings = accounts.warnings();
-        let expected = [
-            "permission of role app",
-            "role team:a",
-            "user system:node",
-            "no password: admin",
-            "may do everything",
-            "no administrator",
-        ];
+        let expected = ["no password: admin, system:node", "may do everything", "no administrator"];
         assert_eq!(warnings.len(), expected.len());
         assert!(warnings.iter().zip(expected).all(|(warning, text)| warning.contains(text)), "{warnings:?}");
+
+        accounts.add_user(User::new("x".repeat(4097)));
+        let error = accounts.check().unwrap_err().to_string();
+        assert!(error.contains("user xxx"), "{error}");
     }
 }

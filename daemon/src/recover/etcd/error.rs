@@ -53,6 +53,12 @@ pub enum EtcdError {
         "kvd cannot hold {0} of etcd's keys, which are named above: change or delete them, and run this again"
     )]
     Unfit(u64),
+    /// Some users, roles or rights would be lost.
+    #[error(
+        "kvd cannot carry all of etcd's users and roles ({0}): correct this with etcd running, and try again. \
+         `kvd restore --without-users` leaves all of them out"
+    )]
+    UnfitAccounts(String),
     /// A key has a lease that etcd does not know.
     #[error(
         "the key {key} has the lease {lease}, which does not exist in etcd: put the key again, or delete it"
@@ -107,7 +113,7 @@ impl EtcdError {
             Self::Outrun(_) | Self::StillWritten { .. } => 4,
             Self::Unreachable(_) => 5,
             Self::Denied(_) => 8,
-            Self::Unfit(_) => 9,
+            Self::Unfit(_) | Self::UnfitAccounts(_) => 9,
         }
     }
 }

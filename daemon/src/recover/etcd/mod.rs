@@ -97,7 +97,7 @@ async fn copy(
         cut_over::follow(&mut mirror, operator).await?;
     }
     let (copied, accounts) = cut_over::finish(&mut mirror, &flags.etcd).await?;
-    Ok((copied, findings(&mirror.source, preflight.with(accounts), &mirror.sizes), mirror.sizes))
+    Ok((copied, findings(&mirror.source, preflight.with(accounts)?, &mirror.sizes), mirror.sizes))
 }
 
 fn findings(source: &Source, preflight: Preflight, sizes: &Sizes) -> Findings {

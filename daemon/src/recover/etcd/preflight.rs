@@ -43,6 +43,9 @@ pub(super) struct Preflight {
 impl Preflight {
     pub(super) async fn run(source: &mut Source, with_users: bool) -> Result<Self, EtcdError> {
         let accounts = Accounts::read(source).await?;
+        if with_users {
+            accounts.check()?;
+        }
         let (access, endpoint) = (&source.access, source.endpoint());
         let (needs_certificate, v2, variables) = tokio::join!(
             access.needs_certificate(endpoint),
@@ -61,8 +64,11 @@ impl Preflight {
     }
 
     /// Replaces the users and roles with ones that were read later.
-    pub(super) fn with(self, accounts: Accounts) -> Self {
-        Self { accounts, ..self }
+    pub(super) fn with(self, accounts: Accounts) -> Result<Self, EtcdError> {
+        if self.with_users {
+            accounts.check()?;
+        }
+        Ok(Self { accounts, ..self })
     }
 
     /// The users, roles and settings of the new cluster.

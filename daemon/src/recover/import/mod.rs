@@ -78,6 +78,7 @@ impl<'a> Import<'a> {
         inheritance.history_from = Some(Version::new(compacted));
         if with_users {
             let accounts = Accounts::of_file(auth);
+            accounts.check()?;
             inheritance.access = accounts.records(accounts.is_enabled);
             warnings.extend(accounts.warnings());
         } else if auth.is_enabled {
