@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumkv_etcd::port::PortRules;
 use quorumkv_protocol::history::Retention;
-use quorumkv_secure::{Mode, Security};
+use quorumkv_secure::{Mode, Secret, Security};
 
 /// The further settings of a node in etcd's place. The node's own security is that of its peer port.
 #[derive(Clone, Debug)]
@@ -20,6 +20,8 @@ pub struct EtcdMode {
     pub client_security: Security,
     /// Whether the common name of a client's certificate is its user.
     pub has_certificate_logins: bool,
+    /// With this, the node enables logins before it serves clients, and adds `root` if that user is missing.
+    pub root_password: Option<Secret>,
     /// What this node compacts while it leads.
     pub compaction: Compaction,
 }

@@ -29,6 +29,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumkv_etcd::call::Call;
 use quorumkv_etcd::server::Server;
 use quorumkv_etcd::service::Service;
 use quorumkv_etcd::store::Accounts;
@@ -50,6 +51,9 @@ use store::NodeStore;
 /// The pause between attempts to catch up, or to turn history on.
 const START_PAUSE: Duration = Duration::from_millis(20);
 
+/// The pause between attempts to enable logins.
+const CLOSE_PAUSE: Duration = Duration::from_secs(1);
+
 /// How long the port stays closed while history cannot be turned on. It then opens, so that clients get an error.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -64,6 +68,7 @@ pub(crate) struct Port {
     node: Arc<Node>,
     store: Arc<NodeStore>,
     accounts: Arc<NodeAccounts>,
+    service: Arc<Service>,
     server: Arc<Server>,
     mode: Option<EtcdMode>,
     closing: CancellationToken,
@@ -94,11 +99,11 @@ impl Port {
         let accounts = Arc::new(NodeAccounts::new(Arc::clone(node), native, mode.is_some()));
         let horizon = Horizon::spawn(node);
         let events = Arc::new(events::HubEvents { node: Arc::clone(node), hub: Arc::clone(hub), horizon });
-        let service = Service::new(store.clone(), events, cluster, accounts.clone(), limits);
+        let service = Arc::new(Service::new(store.clone(), events, cluster, accounts.clone(), limits));
         let metrics = Arc::clone(&node.metrics);
         let server =
-            Server::new(Arc::new(service), move |path, code, took| metrics.etcd_called(path, code, took));
-        Self { node: Arc::clone(node), store, accounts, server, mode: mode.cloned(), closing }
+            Server::new(Arc::clone(&service), move |path, code, took| metrics.etcd_called(path, code, took));
+        Self { node: Arc::clone(node), store, accounts, service, server, mode: mode.cloned(), closing }
     }
 
     /// Accepts connections from when the node has caught up until it stops. Earlier ones wait in the backlog, as
@@ -158,7 +163,8 @@ impl Port {
         }
     }
 
-    /// Catches up, so that no client sees an older revision than before a restart, and turns history on.
+    /// Catches up, so that no client sees an older revision than before a restart, enables logins if the settings
+    /// ask for them, and turns history on.
     async fn prepare(&self) {
         let deadline = || Instant::now() + self.node.settings.read_timeout;
         while !self.node.is_ready() || self.store.quorum().catch_up(deadline()).await.is_err() {
@@ -167,6 +173,12 @@ impl Port {
         // The barrier can pass before the node has published that its users are current.
         while self.node.users.access().is_err() && self.node.users.refresh_access().await.is_err() {
             sleep(START_PAUSE).await;
+        }
+        if let Some(password) = self.mode.as_ref().and_then(|mode| mode.root_password.as_ref()) {
+            while let Err(status) = self.service.close_cluster(&Call::new(deadline()), password).await {
+                tracing::warn!("serving no clients until ETCD_ROOT_PASSWORD has taken effect: {status}");
+                sleep(CLOSE_PAUSE).await;
+            }
         }
         let started = Instant::now();
         while let Err(status) = self.store.require_history(started + HISTORY_TIMEOUT).await {

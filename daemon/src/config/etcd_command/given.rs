@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::error::CommandError;
 use super::syntax::{self, Kind};
-use super::table;
+use super::{root, table};
 
 /// The environment of the process.
 pub(crate) type Variables = BTreeMap<String, String>;
@@ -15,6 +15,8 @@ pub(crate) type Variables = BTreeMap<String, String>;
 #[derive(Debug, Default)]
 pub(super) struct Given {
     values: BTreeMap<&'static str, String>,
+    /// The values that a file gives as lists. Their items may contain commas.
+    lists: BTreeMap<&'static str, Vec<String>>,
     /// Variables and keys that belong to no flag. etcd tolerates them.
     pub(super) unknown: Vec<String>,
 }
@@ -54,6 +56,7 @@ impl Given {
         {
             let refused = |problem| CommandError::Variable { variable: variable.clone(), problem };
             match table::flags().find(|(name, _)| variable_of("ETCD", name) == *variable) {
+                None if root::VARIABLES.contains(&&**variable) => {}
                 // Images state their release in ETCD_VERSION.
                 None | Some(("version", _)) => self.unknown.push(variable.clone()),
                 Some((name, _)) if self.values.contains_key(name) => {
@@ -73,6 +76,19 @@ impl Given {
         Ok(())
     }
 
+    pub(super) fn set_list(
+        &mut self,
+        name: &'static str,
+        kind: Kind,
+        items: Vec<String>,
+    ) -> Result<(), String> {
+        if !items.is_empty() {
+            self.set(name, kind, &items.join(","))?;
+            self.lists.insert(name, items);
+        }
+        Ok(())
+    }
+
     /// The value of a flag, unless it is empty.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         debug_assert!(table::find(name).is_some(), "--{name} is not in the table");
@@ -83,9 +99,16 @@ impl Given {
         self.text(name).map(PathBuf::from)
     }
 
+    /// The items of a list exactly as they were given, with blanks and empty ones.
+    pub(super) fn items(&self, name: &str) -> Vec<String> {
+        let split =
+            || self.text(name).into_iter().flat_map(|text| text.split(',')).map(str::to_owned).collect();
+        self.lists.get(name).cloned().unwrap_or_else(split)
+    }
+
     pub(super) fn list(&self, name: &str) -> Vec<String> {
-        let items = self.text(name).unwrap_or_default().split(',').map(str::trim);
-        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        let items = self.items(name).into_iter().map(|item| item.trim().to_owned());
+        items.filter(|item| !item.is_empty()).collect()
     }
 
     pub(super) fn switch(&self, name: &str) -> Option<bool> {

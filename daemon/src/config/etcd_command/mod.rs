@@ -4,8 +4,9 @@
 //! | Module | Job |
 //! |---|---|
 //! | `table` | every flag, with its type and its class |
-//! | `syntax`, `urls`, `given`, `file` | reading values, arguments, variables and the file |
-//! | `member`, `clients`, `tls`, `tuning` | what the flags mean here |
+//! | `syntax`, `urls`, `given`, `yaml`, `file` | reading values, arguments, variables and the file |
+//! | `member`, `clients`, `tls`, `tokens`, `tuning` | what the flags mean here |
+//! | `root` | the variables that ask for logins |
 //! | `peer_urls` | the member's URLs when no flag names them |
 
 mod clients;
@@ -16,6 +17,7 @@ mod fuzz;
 mod given;
 mod member;
 pub(crate) mod peer_urls;
+mod root;
 mod syntax;
 mod table;
 #[cfg(test)]
@@ -24,6 +26,7 @@ mod tls;
 mod tokens;
 mod tuning;
 mod urls;
+mod yaml;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -82,7 +85,9 @@ pub(crate) fn parse(arguments: &[String], variables: &Variables) -> Result<Invoc
         let unread =
             table::flags().map(|(flag, _)| flag).filter(|flag| *flag != "config-file" && is_given(flag));
         warnings.extend(listing("as in etcd, --config-file replaces these flags and variables", unread));
-        given = file::parse(&read_text(&path)?).map_err(|problem| FileError { path, problem })?;
+        let file = file::parse(&read_text(&path)?).map_err(|problem| FileError { path, problem })?;
+        check_replaced(&given, variables, &file)?;
+        given = file;
     } else {
         given.add_variables(variables)?;
         let is_known =
@@ -98,13 +103,33 @@ pub(crate) fn parse(arguments: &[String], variables: &Variables) -> Result<Invoc
     Ok(Invocation::Run(Box::new(launch)))
 }
 
+/// Refuses a restriction among the flags or variables that a configuration file would drop.
+fn check_replaced(flags: &Given, variables: &Variables, file: &Given) -> Result<(), CommandError> {
+    let mut environment = Given::default();
+    for (flag, kind) in table::flags() {
+        // As in etcd, a malformed variable is no error beside a file.
+        let _ =
+            variables.get(&given::variable_of("ETCD", flag)).map(|value| environment.set(flag, kind, value));
+    }
+    for side in [Side::Client, Side::Peer] {
+        for flag in side.demands(flags).chain(side.demands(&environment)) {
+            let is_kept = side.demands(file).any(|kept| kept == flag)
+                || (flag == side.flag("client-cert-auth") && side.requires_certificate(file));
+            let problem =
+                "--config-file replaces all flags and variables: move this restriction into the file";
+            ensure(is_kept, &flag, problem)?;
+        }
+    }
+    Ok(())
+}
+
 fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<Launch, CommandError> {
     let endpoints = clients::endpoints(given)?;
     let first = Url::localhost(endpoints[0].tls == Mode::Require, endpoints[0].address.port());
     let client_urls = Url::list(given, "advertise-client-urls", &[first])?;
     let member = Member::new(given, machine, &client_urls)?;
     let mut warnings = classify(given, member.has_data)?;
-    warnings.extend(plain_ports(given, &member, &endpoints));
+    warnings.extend(plain_ports(given, &member, &endpoints)?);
     let binds_source =
         |gate: &String| gate.strip_prefix("SetMemberLocalAddr=").and_then(syntax::switch) == Some(true);
     warnings.extend(given.list("feature-gates").iter().any(binds_source).then(|| UNBOUND_SOURCE.to_owned()));
@@ -121,7 +146,8 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
         advertised.chain(endpoints.iter().map(|endpoint| endpoint.address.ip().to_string())).collect();
 
     let mut flags = tuning::flags(given, variables)?;
-    let is_open = is_open(&member, &endpoints);
+    let root_password = root::password(variables)?;
+    let is_open = is_open(&member, &endpoints) && root_password.is_none();
     if !is_open && flags.console_port != Some(0) {
         let problem = "the console would evade the restrictions of the client port".to_owned();
         return Err(CommandError::Variable { variable: "KVD_CONSOLE_PORT".to_owned(), problem });
@@ -150,6 +176,7 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
     config.etcd_mode = Some(EtcdMode {
         client_security: security.transpose()?.unwrap_or_default(),
         has_certificate_logins: given.is_on("client-cert-auth"),
+        root_password,
         endpoints,
         peer_addresses: member.listen,
         records_urls: !member.is_url_guessed,
@@ -193,20 +220,23 @@ fn classify(given: &Given, has_data: bool) -> Result<Vec<String>, CommandError> 
         .collect())
 }
 
-/// As in etcd, the rules for certificates apply only to `https`.
-fn plain_ports(given: &Given, member: &Member, endpoints: &[Endpoint]) -> Vec<String> {
-    let of_clients = endpoints.iter().filter(|it| !it.is_for_probes && it.tls != Mode::Require);
+/// As in etcd, the rules for certificates apply only to `https`. One that would apply nowhere is refused.
+fn plain_ports(given: &Given, member: &Member, endpoints: &[Endpoint]) -> Result<Vec<String>, CommandError> {
+    let clients = || endpoints.iter().filter(|it| !it.is_for_probes);
+    for (side, has_tls) in
+        [(Side::Client, clients().any(|it| it.tls != Mode::Off)), (Side::Peer, member.url.is_tls)]
+    {
+        if let Some(flag) = side.demands(given).next().filter(|_| !has_tls) {
+            let urls = format!("--listen-{}-urls", side.name());
+            return Err(invalid(&flag, format!("it keeps nobody out: use https in {urls}, or leave it out")));
+        }
+    }
+    let of_clients = clients().filter(|it| it.tls != Mode::Require).map(|it| (Side::Client, it.address));
     let of_peers = member.listen.iter().filter(|_| !member.url.is_tls).map(|address| (Side::Peer, *address));
-    let is_restricted = |side: Side| {
-        side.requires_certificate(given) || side.restrictions().iter().any(|flag| given.text(flag).is_some())
+    let warning = |(side, address): (Side, SocketAddr)| {
+        format!("http://{address} admits any {} without a certificate: use https", side.name())
     };
-    of_peers
-        .chain(of_clients.map(|it| (Side::Client, it.address)))
-        .filter(|(side, _)| is_restricted(*side))
-        .map(|(side, address)| {
-            format!("http://{address} admits any {} without a certificate: use https", side.name())
-        })
-        .collect()
+    Ok(of_peers.chain(of_clients).filter(|(side, _)| side.requires_certificate(given)).map(warning).collect())
 }
 
 fn listing<'a>(heading: &str, names: impl IntoIterator<Item = &'a str>) -> Option<String> {

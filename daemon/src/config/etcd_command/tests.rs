@@ -177,6 +177,68 @@ fn a_file_replaces_flags_and_variables_however_it_was_saved() {
 }
 
 #[test]
+fn a_file_means_what_it_means_to_etcd() {
+    for (text, flag, expected) in [
+        ("name:\tone\n", "name", Some("one")),
+        ("log-outputs: [\nstderr,\nf\n]\n", "log-outputs", Some("stderr,f")),
+        ("name: 'a\nb'\n", "name", Some("a b")),
+        ("name: |-\n  a", "name", Some("a")),
+        ("name: a\n---\nname: b\n", "name", Some("a")),
+        ("# Nothing.\n", "name", None),
+        ("data-dir: store\ndata-dir:\n", "data-dir", None),
+        ("data-dir:\nDATA-DIR: store\n", "data-dir", Some("store")),
+        (
+            "peer-transport-security: {key-file: k}\npeer-transport-security: {cert-file: c}",
+            "peer-key-file",
+            None,
+        ),
+        ("<<: [{name: a}, {name: b}]", "name", Some("a")),
+    ] {
+        assert_eq!(file::parse(text).expect(text).text(flag), expected, "{text}");
+    }
+}
+
+#[test]
+fn an_allowed_name_is_taken_whole_and_an_empty_one_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let names = |list: &str| {
+        let tls = format!("{{cert-file: c, key-file: k, trusted-ca-file: a, allowed-cn: {list}}}");
+        let urls = "listen-peer-urls: https://localhost:1\ninitial-advertise-peer-urls: https://localhost:1";
+        std::fs::write(&file, format!("{urls}\npeer-transport-security: {tls}")).unwrap();
+        let launch = with_variables("", &[("ETCD_CONFIG_FILE", file.path().to_str().unwrap())]);
+        launch.map(|launch| launch.config.common.security.policy().unwrap().common_names.clone())
+    };
+    assert_eq!(names("[server, 'Acme, Inc']").unwrap(), ["server", "Acme, Inc"]);
+    assert_eq!(names("'Acme, Inc'").unwrap(), ["Acme, Inc"]);
+    for blank in ["['']", "[~]", "[a, ' ']"] {
+        assert!(names(blank).unwrap_err().to_string().contains("empty item"), "{blank}");
+    }
+}
+
+#[test]
+fn a_restriction_takes_effect_or_ends_the_start() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    for (line, variables, problem) in [
+        ("--client-cert-auth --trusted-ca-file=a", &[][..], "use https in --listen-client-urls"),
+        ("--peer-cert-allowed-cn=a", &[], "use https in --listen-peer-urls"),
+        ("--peer-crl-file=a", &[("ETCD_CONFIG_FILE", path)], "move this restriction"),
+        ("", &[("ETCD_CONFIG_FILE", path), ("ETCD_CLIENT_CERT_AUTH", "1")], "move this restriction"),
+        ("", &[("ALLOW_NONE_AUTHENTICATION", "no")], "set ETCD_ROOT_PASSWORD"),
+        ("", &[("ETCD_ROOT_PASSWORD_FILE", path)], "is empty"),
+    ] {
+        let error = with_variables(line, variables).expect_err(problem).to_string();
+        assert!(error.contains(problem), "{error}");
+    }
+    std::fs::write(path, "from the file\r\n").unwrap();
+    let Launch { config, warnings, .. } =
+        with_variables("--data-dir=d", &[("ETCD_ROOT_PASSWORD", "p"), ("ETCD_ROOT_PASSWORD_FILE", path)])
+            .unwrap();
+    assert_eq!(config.etcd_mode.unwrap().root_password.unwrap().expose(), "from the file");
+    assert!(warnings.is_empty() && config.common.security.policy().is_some(), "{warnings:?}");
+}
+
+#[test]
 fn a_foreign_or_expanding_file_is_refused() {
     let aliases = String::from_iter((0..40).map(|n| format!("k{n}: &a{} [*a{n}, *a{n}]\n", n + 1)));
     for (text, problem) in [

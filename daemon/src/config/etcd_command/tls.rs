@@ -36,8 +36,16 @@ impl Side {
     }
 
     /// The flags that narrow the accepted certificates: by common name, by host, and by revocation.
-    pub(super) fn restrictions(self) -> [String; 3] {
+    fn restrictions(self) -> [String; 3] {
         ["cert-allowed-cn", "cert-allowed-hostname", "crl-file"].map(|flag| format!("{}-{flag}", self.name()))
+    }
+
+    /// The given flags that ask for certificates, or narrow the accepted ones.
+    pub(super) fn demands(self, given: &Given) -> impl Iterator<Item = String> {
+        let required = Some(self.flag("client-cert-auth")).filter(|flag| given.is_on(flag));
+        required
+            .into_iter()
+            .chain(self.restrictions().into_iter().filter(|flag| !given.items(flag).is_empty()))
     }
 
     /// The security of this side's `https` URLs, on top of `base`. `dir` is etcd's data directory.
@@ -66,9 +74,10 @@ impl Side {
             ),
         )?;
         let [names, hosts, revocations] = self.restrictions();
-        for flag in [&names, &hosts, &revocations] {
-            let is_enforced = requires_certificate || given.text(flag).is_none();
-            ensure(is_enforced, flag, format!("it keeps nobody out without --{authority}"))?;
+        for flag in self.demands(given) {
+            ensure(requires_certificate, &flag, format!("it keeps nobody out without --{authority}"))?;
+            let has_blank = given.items(&flag).iter().any(|item| item.trim().is_empty());
+            ensure(!has_blank, &flag, "it has an empty item: fill it in, or remove it")?;
         }
         ensure(
             given.text(&names).and(given.text(&hosts)).is_none(),
@@ -78,7 +87,7 @@ impl Side {
         let policy = PortPolicy {
             is_for_nodes,
             requires_certificate,
-            common_names: given.list(&names),
+            common_names: given.items(&names),
             hosts: given.list(&hosts),
             revocations: given.path(&revocations),
             checks_source: !given.is_on("peer-skip-client-san-verification")

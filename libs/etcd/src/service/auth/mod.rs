@@ -4,12 +4,14 @@
 //! |---|---|
 //! | here | logging in, turning logins on and off, and the frame of each change |
 //! | `users`, `roles` | the other procedures |
+//! | `root` | enabling logins at a node's start |
 //! | `needs` | what each request needs |
 //! | `gate` | when that is checked |
 
 mod gate;
 mod needs;
 mod roles;
+mod root;
 mod users;
 
 use std::sync::Arc;
