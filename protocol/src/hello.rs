@@ -52,6 +52,9 @@ pub const COMMIT_TIMES: u16 = 5;
 /// The first version in which a forwarded request names its [actor](crate::access::Actor).
 pub const ACTORS: u16 = 6;
 
+/// The first version in which nodes with their own keepers tell each other the settings by which they find a cluster.
+pub const CHARTERS: u16 = 6;
+
 /// The first version with users and roles beyond the [first limits](crate::access::Record::protocol).
 pub const ANY_NAMES: u16 = 6;
 

@@ -17,7 +17,7 @@ pub struct PeersConfig {
     pub addresses: Vec<HostPort>,
     /// When nodes without data found a cluster.
     pub founding: Founding,
-    /// Nodes found a cluster only with nodes that have the same token.
+    /// Nodes with different tokens do not share a new cluster.
     pub token: String,
     /// This member's name, if it is not its address.
     pub name: Option<String>,
@@ -75,6 +75,12 @@ pub enum PeersError {
 }
 
 impl PeersConfig {
+    pub(crate) fn sorted_addresses(&self) -> Vec<String> {
+        let mut addresses: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
+        addresses.sort_unstable();
+        addresses
+    }
+
     /// `None` without `--peers`.
     pub(super) fn from_flags(flags: &Flags) -> Result<Option<Self>, PeersError> {
         let Some(list) = &flags.peers else { return Ok(None) };

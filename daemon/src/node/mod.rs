@@ -35,7 +35,7 @@ pub(crate) use replies::ReplyTo;
 pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreadable, unreadable};
 pub(crate) use status::{AWAITS_FOUNDERS, NO_MEMBER_LEFT, STOPPING, quorum_lost};
 pub(crate) use timeline::{Milestone, MilestoneKind};
-pub(crate) use topology::{Configurations, Leadership, MESH_ROLE, MemberProfile, NO_MESH};
+pub(crate) use topology::{Configurations, Leadership, MESH_ROLE, MemberProfile, MeshLink, NO_MESH};
 
 use std::sync::Arc;
 use std::time::Instant;

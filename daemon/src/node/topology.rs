@@ -15,6 +15,9 @@ use quorumkv_replica::{Status, is_outdated};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
+/// A connection of the mesh, and its protocol version.
+pub(crate) type MeshLink = (Reader, Writer, u16);
+
 /// The role of a connection of the mesh (docs/design/peers.md). It needs a node's certificate, but no membership.
 pub(crate) const MESH_ROLE: Role = Role::Peer { node: NodeId::new(0) };
 
@@ -42,7 +45,7 @@ pub(crate) struct Topology {
     /// What members with their own keepers say of themselves, including those that are down.
     pub(crate) profiles: watch::Sender<BTreeMap<NodeId, MemberProfile>>,
     /// Takes the connections in the [`MESH_ROLE`], if this node has its own keeper.
-    pub(crate) mesh: OnceLock<mpsc::Sender<(Reader, Writer)>>,
+    pub(crate) mesh: OnceLock<mpsc::Sender<MeshLink>>,
 }
 
 /// How a member appears in etcd's list of members.

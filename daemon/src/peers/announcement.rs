@@ -1,10 +1,12 @@
 //! The messages of the mesh. Fields and variants are stable: their order is the wire format.
 
 use quorumkv_keeper::memory;
+use quorumkv_protocol::hello::CHARTERS;
 use quorumkv_protocol::membership::{Configuration, MAX_MEMBERS};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::charter::Charters;
 use super::directory::Directory;
 use super::founding::Application;
 use super::generation::{Generation, GenerationId};
@@ -19,6 +21,26 @@ pub(crate) enum Message {
     Announcement(Box<Announcement>),
     Keepalive,
     Keeper(GenerationId, memory::Message),
+    /// An announcement with the charters of its directory. It takes the place of the first from protocol 6 on.
+    Chartered(Box<Announcement>, Charters),
+}
+
+impl Message {
+    /// The message as a connection of this protocol version carries it.
+    pub(crate) fn in_version(self, version: u16) -> Self {
+        match self {
+            Self::Announcement(own) if version >= CHARTERS => {
+                let charters = own.directory.as_ref().map(|it| it.charters.clone()).unwrap_or_default();
+                Self::Chartered(own, charters)
+            }
+            message => message,
+        }
+    }
+
+    /// The announcement, if it is one.
+    pub(crate) fn announcement(&self) -> Option<&Announcement> {
+        if let Self::Announcement(peer) | Self::Chartered(peer, _) = self { Some(peer) } else { None }
+    }
 }
 
 /// All that a node tells its peers about itself.

@@ -7,6 +7,7 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::charter::{Charter, Charters};
 use crate::coordination::Starts;
 use crate::node::MemberProfile;
 
@@ -19,6 +20,9 @@ pub(crate) struct Directory {
     /// Each with a version, which only its own node raises.
     pub(crate) registrations: BTreeMap<NodeId, (u64, Registration)>,
     pub(crate) starts: BTreeMap<NodeId, Starts>,
+    /// Earlier releases cannot decode a further field, so messages and the file carry it beside the directory.
+    #[serde(skip)]
+    pub(crate) charters: Charters,
 }
 
 /// Where a node is reached.
@@ -31,7 +35,13 @@ pub(crate) struct Registration {
 
 impl Directory {
     pub(crate) const fn new(cluster: ClusterId, configuration: Configuration) -> Self {
-        Self { cluster, configuration, registrations: BTreeMap::new(), starts: BTreeMap::new() }
+        Self {
+            cluster,
+            configuration,
+            registrations: BTreeMap::new(),
+            starts: BTreeMap::new(),
+            charters: BTreeMap::new(),
+        }
     }
 
     /// Takes a committed configuration if it is newer, and forgets the members that it has removed.
@@ -42,6 +52,7 @@ impl Directory {
             for removed in before.members().filter(|it| configuration.member(it.node).is_none()) {
                 self.registrations.remove(&removed.node);
                 self.starts.remove(&removed.node);
+                self.charters.remove(&removed.node);
             }
         }
     }
@@ -59,6 +70,11 @@ impl Directory {
             {
                 self.registrations.insert(node, theirs.clone());
             }
+            if let Some(&theirs) = other.charters.get(&node)
+                && self.charters.get(&node).is_none_or(|ours| *ours < theirs)
+            {
+                self.charters.insert(node, theirs);
+            }
             if let Some(&starts) = other.starts.get(&node) {
                 self.count(node, starts);
             }
@@ -72,6 +88,14 @@ impl Directory {
             // The start counter is durable, so no version is used twice if the copy on disk was behind.
             let starts = self.starts.get(&node).map_or(0, |starts| starts.count);
             (*version, *known) = (version.saturating_add(1).max(starts), registration.clone());
+        }
+    }
+
+    /// Makes this the newest charter of a node. Idempotent.
+    pub(crate) fn record(&mut self, node: NodeId, charter: Charter) {
+        let (version, known) = self.charters.entry(node).or_insert((0, charter));
+        if *known != charter {
+            (*version, *known) = (version.saturating_add(1), charter);
         }
     }
 

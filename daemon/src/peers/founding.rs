@@ -2,6 +2,7 @@
 //! (docs/design/peers.md#founding).
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumkv_protocol::NodeId;
@@ -9,6 +10,7 @@ use quorumkv_replica::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::announcement::Announcement;
+use super::charter::{Charter, Settings};
 use super::directory::Directory;
 use crate::config::Founding;
 use crate::node::unstarted::{awaits_founders, is_claimable, is_unstarted};
@@ -69,6 +71,7 @@ pub(crate) enum Decision {
 #[derive(Debug)]
 pub(crate) struct Applicant {
     pub(crate) application: Application,
+    name: Option<String>,
     rule: Founding,
     /// When the backed node was last connected.
     backed_seen: Timestamp,
@@ -77,8 +80,8 @@ pub(crate) struct Applicant {
 }
 
 impl Applicant {
-    pub(crate) const fn new(application: Application, rule: Founding) -> Self {
-        Self { application, rule, backed_seen: Timestamp::ZERO, elected: None }
+    pub(crate) const fn new(application: Application, name: Option<String>, rule: Founding) -> Self {
+        Self { application, name, rule, backed_seen: Timestamp::ZERO, elected: None }
     }
 
     /// `now` counts from when the node began to listen. The caller announces [`Self::application`] afterwards.
@@ -123,14 +126,14 @@ impl Applicant {
         Decision::Wait(format!("{} of {all} nodes are ready{missing}", present.len()))
     }
 
-    /// What to do about the clusters that exist: those of listed members, and those that have a member at this node's
-    /// address. `None` if there is none to join.
+    /// What to do about the clusters that this node's settings describe. `None` if there is none to join.
     fn join(&self, now: Timestamp, survey: &Survey) -> Option<Decision> {
         let address = &survey.own.address;
         let expects = |it: &Directory| it.configuration.members().any(|it| it.address == *address);
         let callers = survey.connected.iter().filter(|node| node.directory.as_ref().is_some_and(expects));
-        let nodes = survey.listed.iter().filter_map(|(_, answer)| answer.as_ref().ok()).chain(callers);
-        let mut clusters: Vec<(&Announcement, &Directory)> = nodes
+        let listed = || survey.listed.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+        let mut clusters: Vec<(&Announcement, &Directory)> = listed()
+            .chain(callers)
             .filter_map(|node| Some((node, node.directory.as_ref()?)))
             .filter(|(node, it)| it.configuration.member(node.node).is_some())
             .collect();
@@ -152,6 +155,15 @@ impl Applicant {
                 })
             });
         }
+        let (Application { token, addresses, .. }, name) = (&self.application, self.name.as_deref());
+        let settings = Settings { charter: Charter::new(token, name, addresses), name, rule: self.rule };
+        let mut known = BTreeMap::<_, Directory>::new();
+        for (_, directory) in &clusters {
+            // A member of an earlier release passes no charters on, so all that the members know counts.
+            known.entry(directory.cluster).or_insert_with(|| (*directory).clone()).merge(directory);
+        }
+        let is_listed = |cluster| listed().any(|node| node.cluster() == Some(cluster));
+        clusters.retain(|(_, it)| settings.describe(&known[&it.cluster], is_listed(it.cluster), survey));
         // A leftover member of a replaced cluster has no leader. A founder that etcd's other members have not joined may
         // have been passed over, so its data may be stale.
         let is_stranded = |it: &Directory| awaits_founders(&it.configuration);
@@ -186,7 +198,10 @@ impl Applicant {
         let ours = &self.application;
         let Some(theirs) = &node.application else {
             return Err(match node.directory {
-                Some(_) => "its data directory belongs to another cluster",
+                Some(_) if self.rule == Founding::Majority => {
+                    "it is in a cluster with another token or other members, which needs --initial-cluster-state existing"
+                }
+                Some(_) => "it is in a cluster with other members than --peers lists",
                 None => "it is starting",
             });
         };

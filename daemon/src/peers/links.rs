@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT, Reader, Writer};
+use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT, Writer};
 use quorumkv_protocol::hello::Hello;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -16,7 +16,7 @@ use super::announcement::{Announcement, Message};
 use super::mesh::Mesh;
 use super::participant::{Input, LinkId};
 use crate::node::unstarted::is_unstarted;
-use crate::node::{MESH_ROLE, NO_MESH};
+use crate::node::{MESH_ROLE, MeshLink, NO_MESH};
 
 /// The longest message: an append of a keeper, or the announcement of a cluster with all its members.
 const FRAME_LIMIT: u32 = 4 << 20;
@@ -53,14 +53,14 @@ impl Mesh {
     /// Starts to accept connections, and to dial.
     pub(super) fn connect(self: &Arc<Self>) {
         // When it is full, the handshakes wait.
-        let (sender, mut accepted) = mpsc::channel::<(Reader, Writer)>(16);
+        let (sender, mut accepted) = mpsc::channel::<MeshLink>(16);
         self.node.topology.mesh.get_or_init(|| sender);
         let mesh = Arc::clone(self);
         self.spawn(async move {
-            while let Some((reader, writer)) = accepted.recv().await {
+            while let Some(link) = accepted.recv().await {
                 if mesh.shared.lock().links.len() < MAX_LINKS {
                     let serving = Arc::clone(&mesh);
-                    mesh.spawn(async move { serving.serve(reader, writer, None, &serving.closing).await });
+                    mesh.spawn(async move { serving.serve(link, None, &serving.closing).await });
                 }
             }
         });
@@ -103,9 +103,9 @@ impl Mesh {
         let (mut pause, mut last_peer) = (MIN_BACKOFF, None);
         while let Some(opened) = end.run_until_cancelled(self.open(&address)).await {
             match opened {
-                Ok((reader, writer, peer)) => {
-                    (pause, last_peer) = (MIN_BACKOFF, Some(peer.node));
-                    self.serve(reader, writer, Some((&address, peer)), &end).await;
+                Ok((link, first)) => {
+                    (pause, last_peer) = (MIN_BACKOFF, first.announcement().map(|peer| peer.node));
+                    self.serve(link, Some((&address, first)), &end).await;
                 }
                 Err(contact) => {
                     tracing::debug!(address, ?contact, "no connection of the mesh");
@@ -122,15 +122,17 @@ impl Mesh {
 
     /// Connects, and waits for the other side's announcement. Earlier releases take the connection for a replica's, so
     /// nothing is sent before that.
-    async fn open(&self, address: &str) -> Result<(Reader, Writer, Box<Announcement>), Contact> {
+    async fn open(&self, address: &str) -> Result<(MeshLink, Message), Contact> {
         let hello = Hello::new(None, MESH_ROLE).in_all_versions();
-        let (mut reader, writer, _) =
+        let (mut reader, writer, welcome) =
             self.node.dialer.connect(address, &hello, FRAME_LIMIT).await.map_err(explain)?;
         let own = self.shared.lock().participant.own.incarnation;
         match timeout(HELLO_TIMEOUT, frames::receive(&mut reader)).await {
-            Ok(Ok(Message::Announcement(peer))) if peer.incarnation == own => Err(Contact::Itself),
-            Ok(Ok(Message::Announcement(peer))) => Ok((reader, writer, peer)),
-            Ok(Ok(_)) => Err(Contact::Failed("it has not announced itself".to_owned())),
+            Ok(Ok(first)) => match Message::announcement(&first) {
+                Some(peer) if peer.incarnation == own => Err(Contact::Itself),
+                Some(_) => Ok(((reader, writer, welcome.version), first)),
+                None => Err(Contact::Failed("it has not announced itself".to_owned())),
+            },
             Ok(Err(error)) => Err(Contact::Failed(error.to_string())),
             Err(_) => Err(Contact::Outside("its release has no --peers".to_owned())),
         }
@@ -139,9 +141,8 @@ impl Mesh {
     /// Serves a connection until it ends. One that this node has `dialed` comes with its address and first message.
     async fn serve(
         &self,
-        mut reader: Reader,
-        writer: Writer,
-        dialed: Option<(&str, Box<Announcement>)>,
+        (mut reader, writer, version): MeshLink,
+        dialed: Option<(&str, Message)>,
         end: &CancellationToken,
     ) {
         reader.set_limit(FRAME_LIMIT, None);
@@ -154,8 +155,8 @@ impl Mesh {
             link
         };
         self.handle(Input::Connected(link));
-        if let Some((address, peer)) = dialed {
-            self.handle(Input::Received(link, Message::Announcement(peer)));
+        if let Some((address, first)) = dialed {
+            self.handle(Input::Received(link, first));
             self.shared.lock().contacts.insert(address.to_owned(), Contact::Open(link));
         }
         let read = async {
@@ -165,7 +166,7 @@ impl Mesh {
         };
         tokio::select! {
             () = read => {}
-            () = write(writer, messages) => {}
+            () = write(writer, version, messages) => {}
             () = end.cancelled() => {}
         }
         self.shared.lock().links.remove(&link);
@@ -173,7 +174,7 @@ impl Mesh {
     }
 }
 
-async fn write(mut writer: Writer, mut messages: mpsc::Receiver<Message>) {
+async fn write(mut writer: Writer, version: u16, mut messages: mpsc::Receiver<Message>) {
     let (mut batch, mut buffer) = (Vec::new(), BytesMut::new());
     loop {
         match timeout(KEEPALIVE_INTERVAL, messages.recv_many(&mut batch, QUEUED_MESSAGES)).await {
@@ -181,7 +182,14 @@ async fn write(mut writer: Writer, mut messages: mpsc::Receiver<Message>) {
             Ok(_) => {}
             Err(_) => batch.push(Message::Keepalive),
         }
-        if frames::send_all_to_peer(&mut writer, batch.drain(..), &mut buffer).await.is_err() {
+        if frames::send_all_to_peer(
+            &mut writer,
+            batch.drain(..).map(|it| it.in_version(version)),
+            &mut buffer,
+        )
+        .await
+        .is_err()
+        {
             return;
         }
     }

@@ -7,13 +7,14 @@
 //! | `announcement` | the messages |
 //! | `directory` | the members' addresses, URLs and start counters |
 //! | `generation` | when the keepers form a new ensemble |
-//! | `founding` | how an empty node finds or founds its cluster |
+//! | `founding`, `charter` | how an empty node finds or founds its cluster; which clusters its settings describe |
 //! | `participant` | one node of the mesh; like those above, without IO |
 //! | `mesh` | the handle that tasks share, and the clock |
 //! | `links`, `client` | connections to the other nodes; that of the node's ZooKeeper client |
 //! | `registry` | the directory on disk, and as the rest of the node reads it |
 
 mod announcement;
+mod charter;
 mod client;
 mod directory;
 mod founding;
@@ -26,6 +27,7 @@ mod registry;
 mod tests;
 
 pub(crate) use announcement::Announcement;
+pub(crate) use charter::Charter;
 pub(crate) use directory::{Directory, Registration};
 pub(crate) use founding::{Applicant, Application, Decision, EtcdData};
 pub(crate) use mesh::Mesh;

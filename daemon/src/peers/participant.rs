@@ -10,6 +10,7 @@ use quorumkv_protocol::NodeId;
 use quorumkv_replica::Timestamp;
 
 use super::announcement::{Announcement, Message};
+use super::charter::Charter;
 use super::directory::Registration;
 use super::generation::{Generation, KeeperCondition, successor};
 
@@ -56,6 +57,8 @@ pub(crate) struct Participant {
     pub(crate) own: Announcement,
     /// Set once no other process can have this node's identity.
     pub(crate) registration: Option<Registration>,
+    /// Set once the node has a cluster.
+    pub(crate) charter: Option<Charter>,
     announced: Announcement,
     /// The open connections, with the last announcement on each.
     links: BTreeMap<LinkId, Option<Announcement>>,
@@ -79,6 +82,7 @@ impl Participant {
             announced: own.clone(),
             own,
             registration: None,
+            charter: None,
             links: BTreeMap::new(),
             keeper: None,
             routes: BTreeMap::new(),
@@ -163,6 +167,12 @@ impl Participant {
 
     fn on_message(&mut self, link: LinkId, message: Message) {
         match message {
+            Message::Chartered(mut peer, charters) => {
+                if let Some(directory) = &mut peer.directory {
+                    directory.charters = charters;
+                }
+                self.on_message(link, Message::Announcement(peer));
+            }
             Message::Announcement(peer) => {
                 if let Some(known) = self.links.get_mut(&link).filter(|_| peer.is_sound()) {
                     *known = Some(*peer);
@@ -206,6 +216,9 @@ impl Participant {
             others.for_each(|other| directory.merge(other));
             if let Some(registration) = &self.registration {
                 directory.register(self.own.node, registration);
+                if let Some(charter) = self.charter {
+                    directory.record(self.own.node, charter);
+                }
             }
         }
         let newest = self.peers().filter_map(|peer| peer.generation.as_ref()).max_by_key(|it| it.id);

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use quorumkv_protocol::NodeId;
 use quorumkv_server::data_dir::write_atomic;
+use serde::Deserialize;
+use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use super::charter::{Charter, Charters};
 use super::directory::{Directory, Registration};
 use super::mesh::Mesh;
-use super::participant::Participant;
 use crate::coordination::{Members, PeerRegistry, Starts};
 use crate::data_dir::{Membership, encode_membership};
 
@@ -23,11 +25,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Mesh {
     /// Makes this node part of a cluster. From now on, the directory is kept in `file`.
-    pub(crate) fn enter(self: &Arc<Self>, mut directory: Directory, file: PathBuf) {
+    pub(crate) fn enter(self: &Arc<Self>, mut directory: Directory, charter: Charter, file: PathBuf) {
         if let Some(stored) = read(&file) {
             directory.merge(&stored);
         }
-        self.change(|Participant { own, .. }| (own.application, own.directory) = (None, Some(directory)));
+        directory.record(self.node.id, charter);
+        self.change(|participant| {
+            participant.charter = Some(charter);
+            (participant.own.application, participant.own.directory) = (None, Some(directory));
+        });
         self.spawn(Arc::clone(self).publish());
         // The node's next run must not find a write under way, so this task is awaited and not cancelled.
         self.node.tasks.spawn(Arc::clone(self).store(file));
@@ -93,8 +99,7 @@ impl Mesh {
         loop {
             let (is_last, directory) = (self.closing.is_cancelled(), self.directory());
             if stored.as_ref() != Some(&directory) {
-                let (path, text) =
-                    (file.clone(), serde_json::to_vec(&directory).expect("text and numbers encode"));
+                let (path, text) = (file.clone(), encode(&directory));
                 match spawn_blocking(move || write_atomic(&path, &text))
                     .await
                     .unwrap_or_else(|it| Err(it.into()))
@@ -145,9 +150,39 @@ impl PeerRegistry for Mesh {
     }
 }
 
+fn encode(directory: &Directory) -> Vec<u8> {
+    let mut stored = json!(directory);
+    stored["charters"] = json!(directory.charters);
+    stored.to_string().into_bytes()
+}
+
+fn decode(text: &[u8]) -> serde_json::Result<Directory> {
+    #[derive(Deserialize)]
+    struct Rest {
+        #[serde(default)]
+        charters: Charters,
+    }
+    let Rest { charters } = serde_json::from_slice(text)?;
+    Ok(Directory { charters, ..serde_json::from_slice(text)? })
+}
+
 /// The stored directory. The peers restore one that is missing or damaged.
 fn read(file: &Path) -> Option<Directory> {
-    let stored = serde_json::from_slice::<Directory>(&std::fs::read(file).ok()?);
+    let stored = decode(&std::fs::read(file).ok()?);
     let stored = stored.inspect_err(|error| tracing::warn!("ignoring {}: {error}", file.display()));
     stored.ok().filter(|directory| directory.configuration.is_sound())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peers::tests::{CLUSTER, configuration};
+
+    #[test]
+    fn the_file_keeps_the_charters_and_may_lack_them() {
+        let mut directory = Directory::new(CLUSTER, configuration(0, &[1]));
+        assert_eq!(decode(&serde_json::to_vec(&directory).unwrap()).unwrap(), directory);
+        directory.record(NodeId::new(1), Charter::new("token", None, &[]));
+        assert_eq!(decode(&encode(&directory)).unwrap(), directory);
+    }
 }

@@ -67,7 +67,9 @@ impl PeerHandler for Port {
                 self.clients.node.health.record_refused_mesh();
                 return Err(handshake.refuse(ErrorCode::NotPermitted, NO_MESH).await);
             };
-            return mesh.send(handshake.accept().await?).await.map_err(|_| ConnectionError::Closed);
+            let version = handshake.version;
+            let (reader, writer) = handshake.accept().await?;
+            return mesh.send((reader, writer, version)).await.map_err(|_| ConnectionError::Closed);
         }
         let metrics = &self.clients.node.metrics;
         let forwarded = match handshake.role {

@@ -93,7 +93,7 @@ impl Conversion {
         addresses.sort_unstable();
         let etcd = Some(EtcdData { cluster, member, position });
         let application = Application { addresses, token: String::new(), etcd, backs: None };
-        match arrive(node, mesh, Applicant::new(application, Founding::Majority)).await {
+        match arrive(node, mesh, Applicant::new(application, None, Founding::Majority)).await {
             Arrival::Joins(directory) => {
                 tracing::info!("joining the cluster that another member has founded with etcd's newest data");
                 data_dir

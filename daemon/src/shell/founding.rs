@@ -34,8 +34,7 @@ pub(super) async fn form(
     mesh: &Mesh,
     data_dir: &mut DataDir,
 ) -> Result<Directory, DataDirError> {
-    let mut addresses: Vec<String> = peers.addresses.iter().map(ToString::to_string).collect();
-    addresses.sort_unstable();
+    let addresses = peers.sorted_addresses();
     let application = Application { addresses, token: peers.token.clone(), etcd: None, backs: None };
     // Its cluster may only be down, and its list may name no other node.
     let rule = if data_dir.has_set_aside() {
@@ -46,7 +45,7 @@ pub(super) async fn form(
     } else {
         peers.founding
     };
-    let directory = match arrive(node, mesh, Applicant::new(application, rule)).await {
+    let directory = match arrive(node, mesh, Applicant::new(application, peers.name.clone(), rule)).await {
         Arrival::Joins(directory) => directory,
         Arrival::Founds { present, absent } => {
             tracing::info!(nodes = present.len(), ?absent, "founding a new cluster");

@@ -8,6 +8,7 @@ use super::{CLUSTER, address, configuration};
 use crate::config::Founding;
 use crate::node::unstarted::NOBODY;
 use crate::peers::announcement::{Announcement, Incarnation, ReplicaReport};
+use crate::peers::charter::Charter;
 use crate::peers::directory::Directory;
 use crate::peers::founding::{Applicant, Application, Decision, EtcdData, Survey};
 
@@ -15,7 +16,7 @@ use crate::peers::founding::{Applicant, Application, Decision, EtcdData, Survey}
 fn applicant(node: u64, rule: Founding, position: Option<(u64, u64)>) -> (u64, Applicant) {
     let etcd = position.map(|position| EtcdData { cluster: 9, member: node, position });
     let addresses = (1..=3).map(address).collect();
-    (node, Applicant::new(Application { addresses, token: String::new(), etcd, backs: None }, rule))
+    (node, Applicant::new(Application { addresses, token: String::new(), etcd, backs: None }, None, rule))
 }
 
 fn announcement(node: u64) -> Announcement {
@@ -114,6 +115,42 @@ fn a_wiped_node_that_lists_only_itself_joins_the_cluster_that_expects_it() {
     };
     assert!(matches!(decide(&[1, 2]), Some((_, Decision::Join(_)))));
     assert!(matches!(decide(&[2, 3]), Some((_, Decision::Found { .. }))));
+}
+
+#[test]
+fn an_empty_node_joins_only_the_cluster_that_its_settings_describe() {
+    use Founding::{All, Majority, Never};
+    let list = |nodes: &[u64]| nodes.iter().copied().map(address).collect::<Vec<_>>();
+    // Node 1 began alone, or was added. It is emptied, and node 2 connects to it.
+    for (earlier, rule, token, name, listed, joins) in [
+        (&[1][..], Majority, "old", "a", &[1][..], true),
+        (&[1], Majority, "new", "a", &[1], false),
+        (&[1], Majority, "old", "test", &[1], false),
+        (&[1], Majority, "old", "a", &[1, 2, 3], true),
+        (&[1, 2, 9], Majority, "old", "a", &[1, 2, 9], true),
+        (&[1, 2, 3], Majority, "old", "a", &[1], false),
+        (&[1, 2, 3], Majority, "new", "a", &[1, 2, 3], false),
+        (&[1, 2, 3], Majority, "old", "a", &[1, 2, 4], false),
+        (&[1, 2, 3], Majority, "old", "a", &[1, 4, 5], false),
+        (&[1, 2, 3], Never, "new", "a", &[1, 2], true),
+        (&[1, 2, 3], Never, "old", "a", &[1, 4, 5], false),
+        (&[1, 2, 3], All, "old", "a", &[1], false),
+        (&[1, 2, 3], All, "old", "a", &[1, 2, 4], false),
+        (&[1, 2, 3], All, "old", "a", &[2], true),
+        (&[1, 2, 3], All, "old", "a", &[1, 2, 3, 4, 5], true),
+    ] {
+        let mut running = member(2, &[11, 2, 3]);
+        let directory = running.directory.as_mut().expect("a cluster");
+        let lost = directory.configuration.voters.iter_mut().find(|it| it.node == NodeId::new(11));
+        lost.expect("it is a voter").address = address(1);
+        directory.record(NodeId::new(11), Charter::new("old", Some("a"), &list(earlier)));
+        let application =
+            Application { addresses: list(listed), token: token.into(), etcd: None, backs: None };
+        let decision =
+            run(&mut [(1, Applicant::new(application, Some(name.into()), rule))], &[running], 0..5);
+        let case = format!("{earlier:?} {rule:?} {token} {name} {listed:?}");
+        assert_eq!(matches!(decision, Some((_, Decision::Join(_)))), joins, "{case}");
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{Certainty, ClientId, ErrorCode, NodeId, RequestId, Version};
-use quorumkv_replica::{Input, Reply, Token};
+use quorumkv_replica::{Input, Proposal, Reply, Token};
 
 use crate::kvd::applications::Operation;
 use crate::kvd::invariants::history::{History, Response};
@@ -151,7 +151,7 @@ impl World {
         };
         self.clients.history.asks(request, Some(write.clone()));
         if self.plan.workload.is_some() {
-            self.invariants.serial.asks(request, Command::Write(write.clone()), Actor::Anonymous);
+            self.invariants.serial.asks(request, Command::Write(write.clone()), Actor::Node);
         }
         Request::Write(WriteRequest { request, floor, since, write })
     }
@@ -237,7 +237,10 @@ impl World {
         let (node, kind) = (sent.node, sent.kind.clone());
         let deadline = self.time_at(node) + Duration::from_micros(left);
         let input = match kind {
-            Request::Write(request) => Input::Write { token, request: request.into(), deadline },
+            // These clients test the log, and keep writing when the users require a login.
+            Request::Write(request) => {
+                Input::Write { token, request: Proposal { actor: Actor::Node, ..request.into() }, deadline }
+            }
             Request::Read(key) => Input::Read { token, key, evidence: token.0.is_multiple_of(2), deadline },
             Request::Scan => Input::Barrier { token, deadline },
             Request::Application(operation) => {
