@@ -6,7 +6,8 @@
 use std::io::{self, IsTerminal, Write};
 
 use parking_lot::Mutex;
-use quorumkv_values::text::bidi_escaped;
+
+use crate::output::one_line;
 
 /// The maximum number of warnings that are collected. Later ones are dropped; no command has so many
 /// different ones.
@@ -24,8 +25,7 @@ pub(crate) fn warn(message: &str) {
             // A progress bar may occupy the current line of a terminal.
             let erase = if io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
             // Ignore a closed stderr.
-            let _ =
-                writeln!(io::stderr(), "{erase}kvctl: {}", bidi_escaped(message).replace(['\n', '\r'], " "));
+            let _ = writeln!(io::stderr(), "{erase}kvctl: {}", one_line(message));
         }
     }
 }

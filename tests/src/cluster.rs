@@ -446,6 +446,12 @@ fn client_with<'a>(endpoints: impl Iterator<Item = &'a str>, tls: Option<ClientT
     builder.connect().expect("the endpoints of a cluster are well formed")
 }
 
+/// Like a node, it may ask for the status on a plain port after `auth enable`.
+fn observer_of<'a>(endpoints: impl Iterator<Item = &'a str>, tls: Option<ClientTls>) -> Client {
+    let builder = tls.into_iter().fold(client_builder(endpoints).name("kvd observer"), ClientBuilder::tls);
+    builder.connect().expect("the endpoints of a cluster are well formed")
+}
+
 fn client_builder<'a>(endpoints: impl Iterator<Item = &'a str>) -> ClientBuilder {
     Client::builder(endpoints).name("quorumkv-tests").timeout(CLIENT_TIMEOUT)
 }

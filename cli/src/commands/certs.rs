@@ -53,6 +53,15 @@ pub(crate) enum CertsCommand {
         #[arg(value_name = "USER")]
         name: String,
     },
+    /// Revoke the certificate of a user or host, and remove its folder
+    #[command(after_help = "Example:\n  kvctl certs revoke certs web\n  kvctl certs client certs web")]
+    Revoke {
+        /// Directory of `kvctl certs init`
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// The user or host
+        name: String,
+    },
     /// Renew the certificates of all hosts and users
     #[command(after_help = "Example:\n  kvctl certs renew certs")]
     Renew {
@@ -74,6 +83,7 @@ pub(crate) fn run(command: &CertsCommand, output: &mut Output) -> Result<(), Fai
         CertsCommand::Init { directory, hosts } => certs::init(directory, hosts),
         CertsCommand::Node { directory, host } => certs::node(directory, host),
         CertsCommand::Client { directory, name } => certs::client(directory, name),
+        CertsCommand::Revoke { directory, name } => certs::revoke(directory, name),
         CertsCommand::Renew { directory } => certs::renew(directory),
     };
     let written = written.map_err(|error| {
@@ -123,11 +133,14 @@ fn next_steps(command: &CertsCommand, written: &[PathBuf]) -> Vec<String> {
             start_command(directory, written, host),
             format!("kvctl member add {}", quoted(&endpoint(host))),
         ],
-        CertsCommand::Client { directory, name } => vec![
+        CertsCommand::Client { name, .. } => vec![
             "# Unless the user exists or is one of --admins, give it rights as the administrator:".to_owned(),
             format!("kvctl user add {} --role ROLE --certificate-only", quoted(name)),
             "# Then, as that user:".to_owned(),
-            format!("kvctl --secure {} whoami", word(&directory.join(name))),
+            format!("kvctl --secure {} whoami", word(&written[0])),
+        ],
+        CertsCommand::Revoke { .. } => vec![
+            "# Copy each folder to its host. Within 10 seconds, its servers end the certificate's connections.".to_owned(),
         ],
         CertsCommand::Renew { .. } => {
             vec!["# Copy each folder to its host or user. Servers reload it within 10 seconds.".to_owned()]

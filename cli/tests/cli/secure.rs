@@ -59,10 +59,11 @@ fn certs_prints_the_next_commands_and_overwrites_nothing() {
         exit 4
         kvctl: certs/web exists, and nothing is overwritten: move it away first, or run `kvctl certs renew`
         $ kvctl certs client certs ../web
-        exit 2
-        kvctl: "../web" cannot be used: a name has 1 to 64 characters: ASCII letters, digits, and ._-@; see `kvctl --help`, or `kvctl COMMAND --help`
+        exit 0
+        certs/..%2Fweb
         $ kvctl certs renew certs
         exit 0
+        certs/..%2Fweb
         certs/admin
         certs/kv1
         certs/kv2
@@ -83,7 +84,7 @@ fn incomplete_or_dangerous_options_are_usage_errors() {
         ("role add app --write app/*", "app/ covers all keys that begin with it"),
         ("role grant app", "no right is given"),
         ("role add root --read a/", "built in"),
-        ("user add a/b", "1 to 64 characters"),
+        ("user add ", "4,096 bytes"),
         ("user add web --password-file f --certificate-only", "cannot be used with"),
         ("user grant web", "--role"),
     ] {

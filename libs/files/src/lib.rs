@@ -6,7 +6,9 @@
 mod directory;
 mod file;
 mod locked;
+mod text;
 
 pub use directory::{create_directory, create_private_directory, sync_parent};
 pub use file::{PRIVATE_MODE, is_same_file, private};
 pub use locked::LockedFile;
+pub use text::escape_c1;

@@ -1,5 +1,6 @@
 //! Shows arbitrary bytes as text: in JSON, and on a terminal.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -8,9 +9,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Serializes a value as one line of JSON.
+/// Serializes a value as one line of JSON without control characters.
 pub fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("our own types serialize to JSON")
+    let json = serde_json::to_string(value).expect("our own types serialize to JSON");
+    if let Cow::Owned(escaped) = quorumkv_files::escape_c1(&json) { escaped } else { json }
 }
 
 /// Bytes for JSON: as text if they are UTF-8, else in base64.

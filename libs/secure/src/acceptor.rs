@@ -23,6 +23,7 @@ use crate::identity::{Caller, Certificate, system_time};
 use crate::inspection;
 use crate::pki::{Authorities, Purpose};
 use crate::policy::PortPolicy;
+use crate::revoked::Revoked;
 use crate::settings::Settings;
 use crate::stream::Stream;
 use crate::verifiers::ClientVerifier;
@@ -41,8 +42,11 @@ const PERMIT_TIME: Duration = Duration::from_millis(50);
 pub(crate) struct Acceptor {
     config: ServerConfig,
     certified: Arc<CertifiedKey>,
+    /// The content of `--tls-ca` and of `--tls-client-ca`.
+    filed: [Authorities; 2],
     nodes: Authorities,
     users: Authorities,
+    revoked: Revoked,
     node_names: Vec<String>,
     policy: Option<PortPolicy>,
     /// When the first certificate of this server's chain expires, its authority included.
@@ -51,17 +55,24 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     /// A certificate that others would refuse does not replace a `previous` one that they accept. At the start there
-    /// is no better one, so it only causes [warnings](Self::warnings).
+    /// is no better one, so it only causes [warnings](Self::warnings). Each file that cannot be used keeps its previous
+    /// content and sets `fault`, so that it does not hold up the removal of an authority from another.
     pub(crate) fn load(
-        cert: &Path,
-        key: &Path,
+        (cert, key): (&Path, &Path),
+        revoked: &Revoked,
         settings: &Settings,
         policy: Option<&PortPolicy>,
         previous: Option<&Self>,
+        fault: &mut Option<FileError>,
     ) -> Result<Self, FileError> {
-        let certified = files::certified_key(cert, key)?;
-        let read = |path: Option<&Path>| path.map_or_else(|| Ok(Authorities::default()), files::authorities);
-        let (mut nodes, mut users) = (read(settings.ca.as_deref())?, read(settings.client_ca.as_deref())?);
+        let mut certified =
+            or_kept(files::certified_key(cert, key), previous.map(|it| &it.certified), fault)?;
+        let mut read = |at: usize, path: Option<&Path>| {
+            let read = path.map_or_else(|| Ok(Authorities::default()), files::authorities);
+            or_kept(read, previous.map(|it| &it.filed[at]), fault)
+        };
+        let filed = [read(0, settings.ca.as_deref())?, read(1, settings.client_ca.as_deref())?];
+        let [mut nodes, mut users] = filed.clone();
         if let Some(ca) = &settings.ca
             && settings.node_names.is_empty()
             && nodes.overlaps(&users)
@@ -74,24 +85,23 @@ impl Acceptor {
         if rules.requires_certificate && nodes.count() + users.count() == 0 {
             users = files::system_authorities()?;
         }
-        let revocations =
-            rules.revocations.as_deref().map(files::revocations).transpose()?.unwrap_or_default();
         let (either, now) = (nodes.union(&users), UnixTime::now());
         if rules.client_identity.is_some() {
             // This certificate only serves, so the inspection must not ask it to be a client's too.
             (nodes, users) = (Authorities::default(), nodes.union(&users));
         }
         if let Some(previous) = previous
-            && let Some(fault) = inspection::fault(&certified.cert, &nodes, now)
+            && let Some(flaw) = inspection::fault(&certified.cert, &nodes, now)
             && inspection::fault(&previous.certified.cert, &nodes, now).is_none()
         {
-            return Err(FileError::new(cert, format!("the certificate {fault}")));
+            *fault = Some(FileError::new(cert, format!("the certificate {flaw}")));
+            certified = Arc::clone(&previous.certified);
         }
         let expiry = inspection::expiry(&certified.cert, &either, now).map(system_time);
         let mut config = ServerConfig::builder_with_provider(rules.ciphers.provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
-            .with_client_cert_verifier(Arc::new(ClientVerifier::new(either, rules, revocations)))
+            .with_client_cert_verifier(Arc::new(ClientVerifier::new(either, rules, revoked.clone())))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&certified))));
         // A resumed session would outlive the trust in its authority.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -99,8 +109,10 @@ impl Acceptor {
         Ok(Self {
             config,
             certified,
+            filed,
             nodes,
             users,
+            revoked: revoked.clone(),
             node_names: settings.node_names.clone(),
             policy: policy.cloned(),
             expiry,
@@ -130,8 +142,10 @@ impl Acceptor {
             Ok(finished) => finished?,
             Err(_) => rest.await?,
         };
-        let caller = self.identify(stream.get_ref().1.peer_certificates().unwrap_or_default());
-        Ok(Stream::encrypted(stream.into(), caller, self.certified.cert.first().cloned(), None))
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let (caller, revocation) = (self.identify(chain), self.revoked.awaited(chain));
+        Ok(Stream::encrypted(stream.into(), caller, self.certified.cert.first().cloned(), None)
+            .until(revocation))
     }
 
     /// Decides who has this chain, whose key the handshake has proved.
@@ -169,6 +183,20 @@ impl ResolvesClientCert for Reloadable<Acceptor> {
 
     fn has_certs(&self) -> bool {
         true
+    }
+}
+
+fn or_kept<T: Clone>(
+    read: Result<T, FileError>,
+    previous: Option<&T>,
+    fault: &mut Option<FileError>,
+) -> Result<T, FileError> {
+    match (read, previous) {
+        (Err(error), Some(previous)) => {
+            *fault = Some(error);
+            Ok(previous.clone())
+        }
+        (read, _) => read,
     }
 }
 

@@ -108,8 +108,8 @@ impl AuditLog {
         for part in 1..u32::MAX {
             (record.action, rest) = rest.split_at(rest.floor_char_boundary(MAX_ACTION_BYTES));
             let line = Line { time: &time, record, suppressed, part: is_long.then_some(part) };
-            let mut line = serde_json::to_vec(&line).expect("a record is plain data");
-            line.push(b'\n');
+            let line = serde_json::to_string(&line).expect("a record is plain data") + "\n";
+            let line = quorumkv_files::escape_c1(&line).as_bytes().to_vec();
             if self.tasks.try_send(Task::Append(line)).is_err() {
                 self.counters.drop_audit_record();
             }

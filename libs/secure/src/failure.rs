@@ -125,8 +125,8 @@ pub(crate) fn distrust(problem: &CertificateError, side: Side) -> String {
             "is signed by neither --tls-client-ca nor --tls-ca: issue it one with `kvctl certs`".to_owned()
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
-            let names: Vec<_> = presented.iter().map(|name| plain_name(name)).collect();
-            let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
+            let names = presented.join(", ").escape_debug().to_string();
+            let names = if names.is_empty() { "no host" } else { &names };
             let expected = expected.to_str();
             format!(
                 "names {names}, not {expected}: connect by one of its names, or issue one that has {expected}"
@@ -154,11 +154,6 @@ pub(crate) fn distrust(problem: &CertificateError, side: Side) -> String {
         CertificateError::Other(OtherError(cause)) if cause.is::<Unusable>() => cause.to_string(),
         problem => format!("is invalid: {problem}"),
     }
-}
-
-/// `kv1` from `DnsName("kv1")`, as webpki lists names.
-fn plain_name(name: &str) -> &str {
-    name.split_once('(').map_or(name, |(_, inner)| inner.trim_end_matches(')').trim_matches('"'))
 }
 
 fn rejection(alert: AlertDescription, side: Side) -> Option<String> {

@@ -112,10 +112,15 @@ pub(crate) fn revocations(path: &Path) -> Result<Revocations, FileError> {
     let text = read_pem(path)?;
     let lists = CertificateRevocationListDer::pem_slice_iter(text.as_bytes());
     let mut lists = lists.collect::<Result<Vec<_>, _>>().map_err(|_| damaged())?;
-    if lists.is_empty() {
+    let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
+    let certificates = certificates.collect::<Result<Vec<_>, _>>().map_err(|_| damaged())?;
+    let mut revocations = Revocations::default();
+    // Beside a list, a certificate is that of its issuer.
+    if lists.is_empty() && !certificates.is_empty() {
+        certificates.iter().try_for_each(|it| revocations.add_certificate(it)).ok_or_else(damaged)?;
+    } else if lists.is_empty() {
         lists.push(read(path).map_err(|error| FileError::new(path, error))?.into());
     }
-    let mut revocations = Revocations::default();
     lists.iter().try_for_each(|list| revocations.add(list)).ok_or_else(damaged)?;
     Ok(revocations)
 }
@@ -146,7 +151,7 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>
 }
 
 /// It is given the value that it would replace.
-type Loader<T> = Box<dyn Fn(Option<&T>) -> Result<T, FileError> + Send + Sync>;
+type Loader<T> = Box<dyn Fn(Option<&T>, &mut Option<FileError>) -> Result<T, FileError> + Send + Sync>;
 
 /// A value that is made from files, and made again when they change.
 pub(crate) struct Reloadable<T> {
@@ -162,10 +167,19 @@ impl<T> Reloadable<T> {
         paths: impl IntoIterator<Item = PathBuf>,
         load: impl Fn(Option<&T>) -> Result<T, FileError> + Send + Sync + 'static,
     ) -> Result<Self, FileError> {
+        Self::in_parts(paths, move |previous, _| load(previous))
+    }
+
+    /// As [`Self::new`], but `load` may keep a part of the previous value. It then leaves the reason in its second
+    /// argument, and the other parts take effect.
+    pub(crate) fn in_parts(
+        paths: impl IntoIterator<Item = PathBuf>,
+        load: impl Fn(Option<&T>, &mut Option<FileError>) -> Result<T, FileError> + Send + Sync + 'static,
+    ) -> Result<Self, FileError> {
         let paths: Vec<_> = paths.into_iter().collect();
         // The digest is taken first, so that a change during the load is noticed next time.
         let seen = Mutex::new((digest_of(&paths), false));
-        Ok(Self { current: RwLock::new(Arc::new(load(None)?)), paths, load: Box::new(load), seen })
+        Ok(Self { current: RwLock::new(Arc::new(load(None, &mut None)?)), paths, load: Box::new(load), seen })
     }
 
     pub(crate) fn get(&self) -> Arc<T> {
@@ -181,14 +195,13 @@ impl<T> Reloadable<T> {
         if is_same && !(has_failed && self.paths.iter().all(|path| path.is_file())) {
             return Ok(false);
         }
-        let loaded = (self.load)(Some(&self.get()));
-        *seen = (now, loaded.is_err());
-        if is_same && loaded.is_err() {
-            return Ok(false);
+        let mut fault = None;
+        match (self.load)(Some(&self.get()), &mut fault) {
+            Ok(loaded) => *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded),
+            Err(error) => fault = Some(error),
         }
-        let loaded = Arc::new(loaded?);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = loaded;
-        Ok(true)
+        *seen = (now, fault.is_some());
+        fault.map_or(Ok(true), |error| if is_same { Ok(false) } else { Err(error) })
     }
 }
 

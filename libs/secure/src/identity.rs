@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
-use crate::pki::{Fields, check_host};
+use crate::pki::{Fields, stands_for};
 
 /// What the other side of an accepted connection has proved with a certificate.
 #[derive(Clone, Debug, Default)]
@@ -108,14 +108,13 @@ impl Certificate {
     /// Whether it is valid for `host`, by the rule that a client applies to a server.
     #[must_use]
     pub fn names_host(&self, host: &str) -> bool {
-        server_name(host).is_some_and(|host| check_host(&self.der, &host).is_ok())
+        let host = host.trim_start_matches('[').trim_end_matches([']', '.']);
+        self.hosts.iter().any(|named| stands_for(named, host))
     }
 
     /// Whether it has no hosts, and `host` as its common name, in which `*` may be the first label.
     pub(crate) fn is_named_only(&self, host: &str) -> bool {
-        let domains = self.common_name.strip_prefix("*.").zip(host.split_once('.').map(|(_, domain)| domain));
-        let (named, wanted) = domains.unwrap_or((&self.common_name, host));
-        self.hosts.is_empty() && named.eq_ignore_ascii_case(wanted)
+        self.hosts.is_empty() && stands_for(&self.common_name, host)
     }
 
     /// Whether one of its hosts fits one of the patterns, in which `*` stands for a part of one label.

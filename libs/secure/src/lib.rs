@@ -33,6 +33,7 @@ mod login;
 pub mod origin;
 mod pki;
 mod policy;
+mod revoked;
 pub mod scram;
 mod secret;
 mod security;

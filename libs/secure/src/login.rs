@@ -1,6 +1,6 @@
 //! What every login has in common, whatever its protocol: the throttle, and the check of a clear password.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -55,24 +55,44 @@ pub(crate) struct Logins {
     throttle: Mutex<Throttle>,
     /// By the stored key of a verifier, a keyed digest of its password, so that the rounds are computed once.
     matched: Mutex<HashMap<Vec<u8>, hmac::Tag>>,
+    /// Keyed digests of the names and wrong passwords that were tried.
+    tried: Mutex<HashSet<Vec<u8>>>,
     key: hmac::Key,
 }
 
 impl Default for Logins {
     fn default() -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &random::<32>());
-        Self { throttle: Mutex::default(), matched: Mutex::default(), key }
+        Self { throttle: Mutex::default(), matched: Mutex::default(), tried: Mutex::default(), key }
     }
 }
 
 impl Logins {
-    /// The verdict, and when it may be told.
-    pub(crate) fn judge(&self, login: Login<'_>, is_correct: bool) -> (Result<(), LoginError>, Instant) {
+    /// The verdict, and when it may be told. A wrong `password` that was tried before is no further guess, so any number
+    /// of clients may repeat an outdated one.
+    pub(crate) fn judge(
+        &self,
+        login: Login<'_>,
+        is_correct: bool,
+        password: Option<&[u8]>,
+    ) -> (Result<(), LoginError>, Instant) {
         let now = Instant::now();
         if is_correct && login.mechanism == Login::CERTIFICATE {
             return (Ok(()), now);
         }
-        match lock(&self.throttle).admit(login.user, login.address.ip(), is_correct, now) {
+        let digest = password.filter(|_| !is_correct).map(|password| {
+            let name = hmac::sign(&self.key, login.user.as_bytes());
+            hmac::sign(&self.key, &[name.as_ref(), password].concat()).as_ref().to_vec()
+        });
+        let mut tried = lock(&self.tried);
+        let is_free = is_correct || digest.as_ref().is_some_and(|digest| tried.contains(digest));
+        let delay = lock(&self.throttle).admit(login.user, login.address.ip(), is_free, now);
+        if tried.len() >= MAX_REMEMBERED {
+            tried.clear();
+        }
+        // A refused attempt was not charged, and must not become free.
+        tried.extend(digest.filter(|_| delay.is_some()));
+        match delay {
             Some(delay) => (if is_correct { Ok(()) } else { Err(LoginError::Wrong) }, now + delay),
             None => (Err(LoginError::Throttled), now),
         }
@@ -129,11 +149,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_repeated_password_is_one_guess() {
+        let logins = Logins::default();
+        let login = Login { user: "app", address: ([127, 0, 0, 1], 1).into(), mechanism: "PLAIN" };
+        assert!((0..1_000).all(|_| logins.judge(login, false, Some(b"old")).0 == Err(LoginError::Wrong)));
+        let (verdict, due) = logins.judge(login, true, Some(b"new"));
+        assert!(verdict.is_ok() && due <= Instant::now());
+        let guess = |n: u32| logins.judge(login, false, Some(&n.to_le_bytes())).0;
+        assert!((0..1_000).any(|n| guess(n) == Err(LoginError::Throttled)));
+    }
+
+    #[test]
     fn wrong_passwords_from_the_same_address_do_not_hold_up_a_certificate() {
         let logins = Logins::default();
         let guess = Login { user: "admin", address: ([127, 0, 0, 1], 1).into(), mechanism: "PLAIN" };
-        assert!((0..1_000).any(|_| logins.judge(guess, false).0 == Err(LoginError::Throttled)));
-        let (verdict, due) = logins.judge(Login { mechanism: Login::CERTIFICATE, ..guess }, true);
+        assert!((0..1_000).any(|_| logins.judge(guess, false, None).0 == Err(LoginError::Throttled)));
+        let (verdict, due) = logins.judge(Login { mechanism: Login::CERTIFICATE, ..guess }, true, None);
         assert!(verdict.is_ok() && due <= Instant::now());
     }
 }

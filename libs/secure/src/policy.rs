@@ -42,8 +42,6 @@ pub struct PortPolicy {
     pub common_names: Vec<String>,
     /// The hosts of which a certificate has to name one; any if empty.
     pub hosts: Vec<String>,
-    /// A certificate revocation list, as PEM or DER.
-    pub revocations: Option<PathBuf>,
     /// Whether a node's certificate has to name the address that it connects from.
     pub checks_source: bool,
     /// The certificate and key with which this node connects, if they are not those with which it serves.

@@ -108,12 +108,7 @@ impl fmt::Debug for Secret {
 /// # Errors
 /// The rule.
 pub fn check_user_name(name: &str) -> Result<(), &'static str> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
-    if (1..=64).contains(&name.len()) && name.bytes().all(is_allowed) {
-        Ok(())
-    } else {
-        Err("a name has 1 to 64 characters: ASCII letters, digits, and ._-@")
-    }
+    if (1..=4096).contains(&name.len()) { Ok(()) } else { Err("a name has 1 to 4,096 bytes") }
 }
 
 /// Checks a chosen password.

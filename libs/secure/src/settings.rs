@@ -10,6 +10,7 @@ pub(crate) const CA_FILE: &str = "ca.pem";
 pub(crate) const CLIENT_CA_FILE: &str = "client-ca.pem";
 pub(crate) const CERT_FILE: &str = "cert.pem";
 pub(crate) const KEY_FILE: &str = "key.pem";
+pub(crate) const REVOKED_FILE: &str = "revoked.pem";
 pub(crate) const ZOOKEEPER_SECRET_FILE: &str = "zookeeper.secret";
 
 /// The administrator whose certificate `kvctl certs init` makes.
@@ -66,6 +67,10 @@ pub struct Settings {
     pub ca: Option<PathBuf>,
     /// The authorities that sign the certificates of users.
     pub client_ca: Option<PathBuf>,
+    /// The certificates that are revoked: revocation lists, or the certificates themselves.
+    pub revocations: Option<PathBuf>,
+    /// Whether that file may be missing, as in a folder of `kvctl certs` before the first revocation.
+    pub may_lack_revocations: bool,
     /// Patterns for the hosts that may be nodes; any host if empty.
     pub node_names: Vec<String>,
     /// The file of [users](crate::Users).
@@ -113,6 +118,8 @@ impl Settings {
             key: file(KEY_FILE),
             ca: file(CA_FILE),
             client_ca: file(CLIENT_CA_FILE),
+            revocations: file(REVOKED_FILE),
+            may_lack_revocations: true,
             admins: vec![ADMIN.to_owned()],
             zookeeper: ZooKeeperSettings {
                 tls: Mode::Require,

@@ -22,7 +22,7 @@ use crate::pki::algorithms;
 ///
 /// **Every write must be flushed**, since TLS may buffer what it has accepted. On a plain connection that costs
 /// nothing. Reads fail once the certificate of a [user](Caller::User) has expired; that of a node does not end its
-/// connections, so that a quorum does not dissolve at midnight.
+/// connections, so that a quorum does not dissolve at midnight. They also fail once any caller's certificate is revoked.
 #[derive(Debug)]
 pub struct Stream(Either<TcpStream, Box<Tls>>);
 
@@ -45,6 +45,9 @@ struct Tls {
     caller: Caller,
     server_certificate: Option<CertificateDer<'static>>,
     expiry: Option<Pin<Box<Sleep>>>,
+    /// Completes when the caller's certificate is revoked.
+    revocation: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+    is_revoked: bool,
     /// What a server may object to in the certificate of this client.
     flaw: Option<String>,
 }
@@ -63,7 +66,26 @@ impl Stream {
         flaw: Option<String>,
     ) -> Self {
         let expiry = expiry_of(&caller);
-        Self(Either::Tls(Box::new(Tls { stream, caller, server_certificate, expiry, flaw })))
+        Self(Either::Tls(Box::new(Tls {
+            stream,
+            caller,
+            server_certificate,
+            expiry,
+            revocation: None,
+            is_revoked: false,
+            flaw,
+        })))
+    }
+
+    /// Makes reads fail once `revocation` has completed.
+    pub(crate) fn until(
+        mut self,
+        revocation: Option<impl Future<Output = ()> + Send + Sync + 'static>,
+    ) -> Self {
+        if let (Either::Tls(tls), Some(revocation)) = (&mut self.0, revocation) {
+            tls.revocation = Some(Box::pin(revocation));
+        }
+        self
     }
 
     /// For a port to which no node connects. There, any certificate of `--tls-client-ca` is a user's, even one that
@@ -170,6 +192,13 @@ impl AsyncRead for Tls {
             return Poll::Ready(Err(TlsFailure::error(
                 FailureKind::Untrusted,
                 "the client's certificate or its authority has expired",
+            )));
+        }
+        if self.is_revoked || self.revocation.as_mut().is_some_and(|it| it.as_mut().poll(cx).is_ready()) {
+            self.is_revoked = true;
+            return Poll::Ready(Err(TlsFailure::error(
+                FailureKind::Untrusted,
+                "the client's certificate is revoked",
             )));
         }
         let side = if matches!(self.stream, TlsStream::Client(_)) { Side::Client } else { Side::Server };

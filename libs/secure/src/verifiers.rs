@@ -8,8 +8,9 @@ use tokio_rustls::rustls::{
 };
 
 use crate::identity::Certificate;
-use crate::pki::{Authorities, Purpose, Revocations, algorithms, check_host};
+use crate::pki::{Authorities, Purpose, algorithms};
 use crate::policy::PortPolicy;
+use crate::revoked::Revoked;
 
 /// Where a server's certificate has to name its host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,12 +35,12 @@ pub(crate) struct ClientVerifier {
     authorities: Authorities,
     subjects: Vec<DistinguishedName>,
     policy: PortPolicy,
-    revocations: Revocations,
+    revoked: Revoked,
 }
 
 impl ClientVerifier {
-    pub(crate) fn new(authorities: Authorities, policy: PortPolicy, revocations: Revocations) -> Self {
-        Self { subjects: authorities.subjects(), authorities, policy, revocations }
+    pub(crate) fn new(authorities: Authorities, policy: PortPolicy, revoked: Revoked) -> Self {
+        Self { subjects: authorities.subjects(), authorities, policy, revoked }
     }
 }
 
@@ -82,14 +83,20 @@ impl ServerCertVerifier for ServerVerifier {
         let Some(authorities) = &self.authorities else { return Ok(ServerCertVerified::assertion()) };
         let verified = authorities.verify(certificate, intermediates, Purpose::Server, now)?;
         self.policy.check_names(certificate)?;
-        // A common name would evade the constraints.
-        let has_common_name = || {
-            !verified.has_name_constraints && Certificate::parse(certificate).is_named_only(&host.to_str())
+        let certificate = Certificate::parse(certificate);
+        let is_named = match self.hosts {
+            HostRule::Nowhere => true,
+            // A common name would evade the constraints.
+            HostRule::Libpq
+                if !verified.has_name_constraints && certificate.is_named_only(&host.to_str()) =>
+            {
+                true
+            }
+            HostRule::Libpq | HostRule::AlternativeNames => certificate.names_host(&host.to_str()),
         };
-        match self.hosts {
-            HostRule::Nowhere => {}
-            HostRule::Libpq if has_common_name() => {}
-            HostRule::Libpq | HostRule::AlternativeNames => check_host(certificate, host)?,
+        if !is_named {
+            let (expected, presented) = (host.to_owned(), certificate.hosts().to_vec());
+            return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -117,7 +124,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.authorities.verify(certificate, intermediates, Purpose::Client, now)?;
-        if intermediates.iter().chain([certificate]).any(|link| self.revocations.contains(link)) {
+        if self.revoked.has_any(intermediates.iter().chain([certificate])) {
             return Err(CertificateError::Revoked.into());
         }
         self.policy.check_names(certificate)?;

@@ -121,7 +121,7 @@ struct EventWriter;
 
 impl Write for EventWriter {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        stderr().push(event);
+        stderr().push(quorumkv_files::escape_c1(&String::from_utf8_lossy(event)).as_bytes());
         Ok(event.len())
     }
 

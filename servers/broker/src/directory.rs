@@ -87,6 +87,28 @@ impl Directory {
         Arc::new(User { name: name.to_owned(), is_admin, serial, port: address.port() })
     }
 
+    /// Completes when a password that the user has now is replaced. A further mechanism replaces nothing.
+    pub async fn password_replaced(&self, user: &User) {
+        let is_replaced = if user.serial.is_some() {
+            let stored =
+                |catalog: &Catalog| catalog.accounts().get(&user.name).map(|it| it.verifiers.clone());
+            let mut published = self.published.clone();
+            let before = stored(&published.borrow().catalog).unwrap_or_default();
+            let lacks_one = |now: Vec<_>| before.iter().any(|verifier| !now.contains(verifier));
+            published.wait_for(|it| stored(&it.catalog).is_some_and(lacks_one)).await.is_ok()
+        } else {
+            let filed = || {
+                let users = self.security.users();
+                [Hash::Sha256, Hash::Sha512].map(|hash| users.verifier(&user.name, hash).cloned())
+            };
+            let before = filed();
+            self.security.reloads().wait_for(|_| filed() != before).await.is_ok()
+        };
+        if !is_replaced {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Completes when a user that has logged in with a password is removed from its source.
     pub async fn removed(&self, user: &User) {
         let is_removed = match user.serial {

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::proxy::Links;
 use super::secure::audit_file;
-use super::{Cluster, Node, client_with, kvd_binary, mutant_binary};
+use super::{Cluster, Node, kvd_binary, mutant_binary, observer_of};
 use crate::certs::Certs;
 use crate::process::Process;
 use crate::zookeeper::{ReservedPort, ZooKeeper};
@@ -228,7 +228,7 @@ impl ClusterBuilder {
         }
         let links = if self.proxied { Some(Links::start(targets).await?) } else { None };
         let tls = certs.as_ref().map(|certs| certs.tls_of("admin")).transpose()?;
-        let observer = client_with(nodes.iter().map(|node| node.endpoint.as_str()), tls.clone());
+        let observer = observer_of(nodes.iter().map(|node| node.endpoint.as_str()), tls.clone());
         Ok(Cluster { nodes, links, observer, certs, tls, directory: Some(directory), zookeeper: None })
     }
 

@@ -28,7 +28,7 @@ pub(crate) enum UserCommand {
         #[arg(value_parser = parse_name)]
         name: String,
         /// A role of the user; may be repeated
-        #[arg(long = "role", value_name = "ROLE", value_delimiter = ',', value_parser = parse_name)]
+        #[arg(long = "role", value_name = "ROLE", value_parser = parse_name)]
         roles: Vec<String>,
         #[command(flatten)]
         secret: SecretArguments,
@@ -50,7 +50,7 @@ pub(crate) enum UserCommand {
         #[arg(value_parser = parse_name)]
         name: String,
     },
-    /// Replace a user's secret, and print the new one; open connections stay
+    /// Replace a user's secret, and print the new one; the old one's connections end
     #[command(
         after_help = "Example:\n  kvctl user passwd web >web.secret.new && mv web.secret.new web.secret"
     )]
@@ -76,7 +76,7 @@ pub(crate) struct UserRoles {
     #[arg(value_parser = parse_name)]
     pub(super) name: String,
     /// A role; may be repeated
-    #[arg(long = "role", required = true, value_name = "ROLE", value_delimiter = ',', value_parser = parse_name)]
+    #[arg(long = "role", required = true, value_name = "ROLE", value_parser = parse_name)]
     pub(super) roles: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::commands::member::is_unstarted;
 use crate::commands::status::{EndpointStatus, query_all};
 use crate::exit::{Code, Failure};
-use crate::output::{Format, Output, printable};
+use crate::output::{Format, Output, one_line, printable};
 use crate::warnings::warn;
 
 /// How often a change is planned again because another administrator was faster.
@@ -79,7 +79,7 @@ impl Changed {
     pub(super) fn show(&self, sentence: &str, mut json: Value, output: &mut Output) -> Result<(), Failure> {
         match output.format {
             Format::Table if self.version.is_none() => output.line("nothing had to change"),
-            Format::Table => output.line(sentence),
+            Format::Table => output.line(&one_line(sentence)),
             // Redirected output holds a secret or nothing.
             Format::Raw => Ok(()),
             Format::Json => {

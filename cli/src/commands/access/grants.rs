@@ -149,7 +149,7 @@ pub(super) fn with_rights(mut object: Value, role: &Role) -> Value {
 
 /// A list for a cell of a table.
 pub(super) fn cell(items: &[String], separator: &str) -> String {
-    if items.is_empty() { "-".to_owned() } else { items.join(separator) }
+    if items.is_empty() { "-".to_owned() } else { printable(items.join(separator).as_bytes()) }
 }
 
 #[cfg(test)]

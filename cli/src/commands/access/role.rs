@@ -11,7 +11,7 @@ use super::change::{self, Changed};
 use super::grants::{self, cell};
 use crate::exit::{Code, Failure};
 use crate::options::usage;
-use crate::output::{Format, Output, text};
+use crate::output::{Format, Output, printable, text};
 use crate::warnings::warn;
 
 /// A validated command for roles. A [`Role`] holds the name and the rights of the command line.
@@ -147,7 +147,7 @@ fn show(table: &AccessTable, name: Option<&str>, output: &mut Output) -> Result<
         if output.format == Format::Json {
             output.json(&grants::with_rights(json!({ "role": name, "users": users }), &role))?;
         }
-        rows.push(vec![name.to_owned(), cell(&users, ","), cell(&grants::flags(&role), " ")]);
+        rows.push(vec![printable(name.as_bytes()), cell(&users, ","), cell(&grants::flags(&role), " ")]);
     }
     match output.format {
         Format::Json => Ok(()),

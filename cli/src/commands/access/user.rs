@@ -13,8 +13,8 @@ use super::grants::{self, cell};
 use super::role;
 use crate::exit::{Code, Failure};
 use crate::files;
-use crate::options::usage;
-use crate::output::{Format, Output, text};
+use crate::options::{ClientOptions, usage};
+use crate::output::{Format, Output, printable, text};
 use crate::warnings::warn;
 
 /// A validated command for users.
@@ -91,7 +91,13 @@ impl NewSecret {
     }
 }
 
-pub(crate) async fn run(client: &Client, task: UserTask, output: &mut Output) -> Result<(), Failure> {
+pub(crate) async fn run(
+    client: &Client,
+    options: &ClientOptions,
+    task: UserTask,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    let mut successor = None;
     let (verb, name, version) = match &task {
         UserTask::Show(name) => return show(&client.access().await?, name.as_deref(), output),
         UserTask::Add { name, roles, secret } => {
@@ -111,19 +117,31 @@ pub(crate) async fn run(client: &Client, task: UserTask, output: &mut Output) ->
                 user.verifier.clone_from(&verifier);
                 Ok(())
             };
-            ("changed", name, edit(client, name, replace).await?)
+            let edited = edit(client, name, replace).await;
+            successor = with_new_secret(options, name, secret)?;
+            (
+                "changed",
+                name,
+                match (edited, &successor) {
+                    // The change ends this connection, which may cost the answer. The new secret logs in only if it was made.
+                    (Err(failure), Some(successor)) if failure.code() == Some(Code::OutcomeUnknown) => Some(
+                        successor.access().await.map_err(|_| failure)?.version(&RowKey::User(name.clone())),
+                    ),
+                    (edited, _) => edited?,
+                },
+            )
         }
         UserTask::Grant(UserRoles { name, roles }) => {
             ("changed", name, edit(client, name, |table, user| grant(table, user, roles)).await?)
         }
         UserTask::Revoke(UserRoles { name, roles }) => {
-            ("changed", name, edit(client, name, |_, user| revoke(user, roles)).await?)
+            ("changed", name, edit(client, name, |table, user| revoke(user, &named(table, roles))).await?)
         }
         UserTask::Remove(name) => {
             ("removed", name, change::apply(client, |table| remove(table, name)).await?)
         }
     };
-    let changed = Changed::confirm(client, version).await;
+    let changed = Changed::confirm(successor.as_ref().unwrap_or(client), version).await;
     match &task {
         UserTask::Add { secret: NewSecret::Generated(secret), .. }
         | UserTask::Passwd { secret: NewSecret::Generated(secret), .. } => {
@@ -131,6 +149,22 @@ pub(crate) async fn run(client: &Client, task: UserTask, output: &mut Output) ->
         }
         _ => changed.show(&format!("{verb} user {name}"), json!({ "user": name }), output),
     }
+}
+
+/// A client with the new secret, if the caller has logged in with the old one.
+fn with_new_secret(
+    options: &ClientOptions,
+    name: &str,
+    secret: &NewSecret,
+) -> Result<Option<Client>, Failure> {
+    let mut options = options.clone();
+    match (&mut options.credentials.login, secret) {
+        (Some((user, old)), NewSecret::Generated(new) | NewSecret::Chosen(new)) if user == name => {
+            old.clone_from(new);
+        }
+        _ => return Ok(None),
+    }
+    options.client(1).map(Some)
 }
 
 /// Nodes ignore a stored secret of a name in `--admins`. Only the caller's own name is known to be one of those.
@@ -169,11 +203,20 @@ fn add(table: &AccessTable, mut user: User, roles: &[String]) -> Result<Vec<Edit
     Ok(vec![Edit::put(Version::ZERO, Record::User(user))])
 }
 
+/// The roles that the arguments of `--role` name. Commas separate names, unless a role has the whole argument as its name.
+fn named(table: &AccessTable, arguments: &[String]) -> Vec<String> {
+    let names = |argument: &String| match table.role(argument) {
+        Some(_) => vec![argument.clone()],
+        None => argument.split(',').map(str::to_owned).collect(),
+    };
+    arguments.iter().flat_map(names).collect()
+}
+
 fn grant(table: &AccessTable, user: &mut User, roles: &[String]) -> Result<(), Failure> {
-    for name in roles {
-        role::find(table, name)?;
-        if !user.roles.contains(name) {
-            user.roles.push(name.clone());
+    for name in named(table, roles) {
+        role::find(table, &name)?;
+        if !user.roles.contains(&name) {
+            user.roles.push(name);
         }
     }
     Ok(())
@@ -237,7 +280,12 @@ fn show(table: &AccessTable, name: Option<&str>, output: &mut Output) -> Result<
             output.json(&grants::with_rights(user, &rights))?;
         }
         let login = if verifier.is_some() { "secret" } else { "certificate" };
-        rows.push(vec![name.clone(), login.to_owned(), cell(roles, ","), cell(&grants::flags(&rights), " ")]);
+        rows.push(vec![
+            printable(name.as_bytes()),
+            login.to_owned(),
+            cell(roles, ","),
+            cell(&grants::flags(&rights), " "),
+        ]);
     }
     match output.format {
         Format::Json => Ok(()),

@@ -17,8 +17,8 @@ pub(super) const KUBEADM: &str = "--name=cp1 --data-dir=d --advertise-client-url
 
 pub(super) const FILE: &str = "name: old\nname: 'a'\nwal-dir:\nproxy: off\nquota-backend-bytes: 8e+09\n\
     watch-progress-notify-interval: 5000000000\nlisten-peer-urls: https://localhost:1\nnmae: x\n\
-    client-transport-security: &tls\n  cert-file: c\n  key-file: k\n  client-cert-auth: yes\n\
-    peer-transport-security:\n  key-file: p\n  <<: *tls\n  allowed-cn: [x, y]\n";
+    client-transport-security: &tls\n  cert-file: c\n  key-file: k\n\
+    peer-transport-security:\n  <<: *tls\n  key-file: p\n  client-cert-auth: yes\n  allowed-cn: [x, y]\n";
 
 fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
@@ -171,7 +171,7 @@ fn a_file_replaces_flags_and_variables_however_it_was_saved() {
         let mode = config.etcd_mode.unwrap();
         assert_eq!(mode.compaction.retention.max_bytes, 8_000_000_000);
         assert_eq!(mode.endpoints[0].rules.progress_interval, Some(Duration::from_secs(5)));
-        assert!(warnings[0].ends_with("nmae") && warnings[3].ends_with("name, debug"), "{warnings:?}");
+        assert!(warnings[0].ends_with("nmae") && warnings[2].ends_with("name, debug"), "{warnings:?}");
     }
     assert_eq!(file::parse("{\n\t\"name\":\t\"j\"\n}").unwrap().text("name"), Some("j"));
 }
@@ -193,6 +193,7 @@ fn a_file_means_what_it_means_to_etcd() {
             None,
         ),
         ("<<: [{name: a}, {name: b}]", "name", Some("a")),
+        ("name: a\n<<: {name: b}", "name", Some("b")),
     ] {
         assert_eq!(file::parse(text).expect(text).text(flag), expected, "{text}");
     }
@@ -247,7 +248,8 @@ fn a_foreign_or_expanding_file_is_refused() {
         ("host-whitelist: {a: b}", "no keys"),
         ("peer-transport-security: true", "mapping"),
         (&"- ".repeat(99), "nested"),
-        (&format!("k: &a0 x\n{aliases}"), "expands"),
+        (&format!("k: &a0 x\n{aliases}"), "repetition limit"),
+        (&format!("k: &a {}\nl: [{}]", "x".repeat(100_000), "*a,".repeat(11)), "expands"),
     ] {
         let error = file::parse(text).expect_err(text);
         assert!(error.contains(problem), "{text}: {error}");

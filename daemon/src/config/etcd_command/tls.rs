@@ -89,7 +89,6 @@ impl Side {
             requires_certificate,
             common_names: given.items(&names),
             hosts: given.list(&hosts),
-            revocations: given.path(&revocations),
             checks_source: !given.is_on("peer-skip-client-san-verification")
                 && !given.is_on("experimental-peer-skip-client-san-verification"),
             client_identity: self
@@ -100,8 +99,15 @@ impl Side {
         };
         let (ca, client_ca) =
             if is_for_nodes { (given.path(&authority), None) } else { (None, given.path(&authority)) };
-        let settings =
-            Settings { tls: Mode::Require, cert: Some(cert), key: Some(key), ca, client_ca, ..base };
+        let settings = Settings {
+            tls: Mode::Require,
+            cert: Some(cert),
+            key: Some(key),
+            ca,
+            client_ca,
+            revocations: given.path(&revocations),
+            ..base
+        };
         Ok(Security::with_policy(settings, policy))
     }
 

@@ -83,7 +83,7 @@ fn a_table_that_no_cluster_can_hold_is_refused_despite_a_valid_checksum() {
         vec![user("web", "app")],
         vec![user("web", "root"), role("app")],
         vec![role("app"), role("app")],
-        vec![role("a/b")],
+        vec![role("")],
         vec![items()[0].clone(), role("app")],
         vec![items()[2].clone(), role("app")],
     ]
@@ -94,7 +94,7 @@ fn a_table_that_no_cluster_can_hold_is_refused_despite_a_valid_checksum() {
         is damaged in line 2: the user's role app is missing
         is damaged in line 3: the user or role is out of order
         is damaged in line 3: the user or role is out of order
-        is damaged in line 2: the name of a user or role has 1 to 64 letters, digits and `._-@`
+        is damaged in line 2: the name of a user or role has 1 to 4,096 bytes
         is damaged in line 3: the user or role is out of order
         is damaged in line 3: the user or role is out of order"#]]
     .assert_eq(&problems.join("\n"));

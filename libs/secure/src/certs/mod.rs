@@ -3,12 +3,12 @@
 //! ```text
 //! DIR/ca.pem       the authority of the nodes, which clients trust
 //! DIR/authority/   the keys of both authorities; no server needs them
-//! DIR/HOST/        ca.pem, cert.pem, key.pem, client-ca.pem, zookeeper.secret
+//! DIR/HOST/        ca.pem, cert.pem, key.pem, client-ca.pem, zookeeper.secret, revoked.pem
 //! DIR/USER/        ca.pem, cert.pem, key.pem
 //! ```
 //!
-//! Nodes and users have separate authorities, so a user's certificate never makes a node. Only [`renew`] replaces
-//! a file.
+//! Nodes and users have separate authorities, so a user's certificate never makes a node. Only [`renew`] and
+//! [`revoke`] replace a file.
 
 mod authority;
 #[cfg(test)]
@@ -19,6 +19,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorumkv_files::{LockedFile, create_private_directory, private, sync_parent};
 use rcgen::KeyPair;
 use thiserror::Error;
@@ -29,11 +30,16 @@ use crate::files::{self, FileError};
 use crate::identity::{Certificate, server_name};
 use crate::pki::Fields;
 use crate::secret::{Secret, check_user_name};
-use crate::settings::{ADMIN, CA_FILE, CERT_FILE, CLIENT_CA_FILE, KEY_FILE, ZOOKEEPER_SECRET_FILE};
+use crate::settings::{
+    ADMIN, CA_FILE, CERT_FILE, CLIENT_CA_FILE, KEY_FILE, REVOKED_FILE, ZOOKEEPER_SECRET_FILE,
+};
 
 const AUTHORITY_FOLDER: &str = "authority";
 const CA_KEY_FILE: &str = "ca-key.pem";
 const CLIENT_CA_KEY_FILE: &str = "client-ca-key.pem";
+
+/// The characters of a user's name that its folder's name does not have.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-').remove(b'@');
 
 /// Why certificates were not made.
 #[derive(Debug, Error)]
@@ -98,6 +104,7 @@ pub fn init(dir: impl AsRef<Path>, hosts: &[String]) -> Result<Vec<PathBuf>, Cer
         nodes: Authority::generate("nodes")?,
         users: Authority::generate("users")?,
         zookeeper_secret: format!("{}\n", Secret::generate().expose()),
+        revoked: None,
     };
     create_private_directory(dir).map_err(failed(dir))?;
     issuer.save()?;
@@ -113,7 +120,7 @@ pub fn node(dir: impl AsRef<Path>, host: &str) -> Result<Vec<PathBuf>, CertsErro
     Ok(vec![Issuer::read(dir.as_ref())?.add_node(&host_names(host)?)?])
 }
 
-/// Adds a folder for a user, and returns it.
+/// Adds a folder for a user, and returns it. In its name, all but letters, digits and `._-@` are written as `%3A`.
 ///
 /// # Errors
 /// [`CertsError`].
@@ -130,15 +137,48 @@ pub fn client(dir: impl AsRef<Path>, user: &str) -> Result<Vec<PathBuf>, CertsEr
 pub fn renew(dir: impl AsRef<Path>) -> Result<Vec<PathBuf>, CertsError> {
     let dir = dir.as_ref();
     let issuer = Issuer::read(dir)?;
-    let entries = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut folders: Vec<PathBuf> = entries.map_err(failed(dir))?;
-    folders.retain(|folder| folder.join(CERT_FILE).exists());
-    folders.sort();
+    let folders = folders_with(dir, CERT_FILE)?;
     let certificates = folders.iter().map(|folder| issuer.reissue(folder)).collect::<Result<Vec<_>, _>>()?;
     for (folder, certificate) in folders.iter().zip(certificates) {
         let path = folder.join(CERT_FILE);
         LockedFile::replace(&path, certificate.as_bytes()).map_err(failed(&path))?;
     }
+    Ok(folders)
+}
+
+/// Lists the certificate of a user or host as revoked in every host's folder, and returns those folders. Its own
+/// folder is removed, so that the name can get a new key.
+///
+/// # Errors
+/// [`CertsError`]. The command can then be repeated.
+pub fn revoke(dir: impl AsRef<Path>, name: &str) -> Result<Vec<PathBuf>, CertsError> {
+    let dir = dir.as_ref();
+    let mut list = Issuer::read(dir)?.revoked.unwrap_or_default();
+    let is_named = |folder: &PathBuf| {
+        files::certificates(&folder.join(CERT_FILE))
+            .is_ok_and(|chain| Certificate::parse(&chain[0]).common_name() == name)
+    };
+    let own = folders_with(dir, CERT_FILE)?.into_iter().find(is_named);
+    let own = own.ok_or_else(|| CertsError::Name {
+        name: name.to_owned(),
+        rule: "no folder has a certificate of that name",
+    })?;
+    list += &files::read_text(&own.join(CERT_FILE))?;
+    let mut servers = folders_with(dir, CLIENT_CA_FILE)?;
+    servers.retain(|folder| *folder != own);
+    for path in servers.iter().map(|folder| folder.join(REVOKED_FILE)) {
+        LockedFile::replace(&path, list.as_bytes()).map_err(failed(&path))?;
+    }
+    fs::remove_dir_all(&own).map_err(failed(&own))?;
+    servers.retain(|folder| !folder.ends_with(AUTHORITY_FOLDER));
+    Ok(servers)
+}
+
+fn folders_with(dir: &Path, file: &str) -> Result<Vec<PathBuf>, CertsError> {
+    let entries = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut folders: Vec<PathBuf> = entries.map_err(failed(dir))?;
+    folders.retain(|folder| folder.join(file).exists());
+    folders.sort();
     Ok(folders)
 }
 
@@ -184,6 +224,7 @@ struct Issuer {
     nodes: Authority,
     users: Authority,
     zookeeper_secret: String,
+    revoked: Option<String>,
 }
 
 impl Issuer {
@@ -197,6 +238,10 @@ impl Issuer {
             nodes: Authority::read(&folder.join(CA_FILE), &folder.join(CA_KEY_FILE))?,
             users: Authority::read(&folder.join(CLIENT_CA_FILE), &folder.join(CLIENT_CA_KEY_FILE))?,
             zookeeper_secret: files::read_text(&folder.join(ZOOKEEPER_SECRET_FILE))?,
+            revoked: Some(folder.join(REVOKED_FILE))
+                .filter(|it| it.exists())
+                .map(|it| files::read_text(&it))
+                .transpose()?,
         })
     }
 
@@ -206,21 +251,23 @@ impl Issuer {
         write_new(&self.dir.join(CA_FILE), &self.nodes.certificate)
     }
 
-    fn server_files(&self) -> [(&'static str, &str); 2] {
-        [(CLIENT_CA_FILE, &self.users.certificate), (ZOOKEEPER_SECRET_FILE, &self.zookeeper_secret)]
+    fn server_files(&self) -> Vec<(&'static str, &str)> {
+        let files =
+            [(CLIENT_CA_FILE, &*self.users.certificate), (ZOOKEEPER_SECRET_FILE, &self.zookeeper_secret)];
+        files.into_iter().chain(self.revoked.as_deref().map(|list| (REVOKED_FILE, list))).collect()
     }
 
     fn add_node(&self, names: &[String]) -> Result<PathBuf, CertsError> {
         let key = KeyPair::generate()?;
         let own =
             [(CERT_FILE, &*self.nodes.issue(&names[0], names, &key)?), (KEY_FILE, &key.serialize_pem())];
-        self.write_folder(&names[0], &[own, self.server_files()].concat())
+        self.write_folder(&names[0], &[&own[..], &self.server_files()].concat())
     }
 
     fn add_user(&self, name: &str) -> Result<PathBuf, CertsError> {
         let key = KeyPair::generate()?;
         self.write_folder(
-            name,
+            &utf8_percent_encode(name, ESCAPED).to_string(),
             &[(CERT_FILE, &self.users.issue(name, &[], &key)?), (KEY_FILE, &key.serialize_pem())],
         )
     }

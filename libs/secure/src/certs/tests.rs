@@ -78,3 +78,20 @@ fn files_are_read_as_people_save_them() {
     fs::write(&path, &expected[0]).unwrap();
     assert!(files::certificates(&path).unwrap_err().to_string().contains("must be PEM"));
 }
+
+#[test]
+fn a_revocation_outlasts_renewals_and_reaches_later_hosts_but_not_a_new_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, name) = (dir.path(), "system:node/../a");
+    init(dir, &["kv1".to_owned()]).unwrap();
+    let issue = || files::certificates(&client(dir, name).unwrap()[0].join(CERT_FILE)).unwrap().remove(0);
+    let stolen = issue();
+    assert_eq!(Certificate::parse(&stolen).common_name(), name);
+    renew(dir).unwrap();
+    assert_eq!(revoke(dir, name).unwrap(), [dir.join("kv1")]);
+    let (new, later) = (issue(), node(dir, "kv2").unwrap().remove(0));
+    for host in [dir.join("kv1"), later] {
+        let list = files::revocations(&host.join(REVOKED_FILE)).unwrap();
+        assert!(list.contains(&stolen) && !list.contains(&new));
+    }
+}

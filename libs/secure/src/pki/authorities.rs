@@ -1,5 +1,5 @@
 //! Verifies a chain. webpki builds the path; it knows only the name and the key of a root, so the root's dates and
-//! constraints are checked here.
+//! constraints are checked here, and the name constraints of all issuers.
 
 use std::cmp::Reverse;
 
@@ -11,6 +11,7 @@ use webpki::{EndEntityCert, Error, ExtendedKeyUsageValidator, KeyPurposeIdIter, 
 
 use super::algorithms::{key_problem, signature_problem};
 use super::fields::{Fields, NAME_CONSTRAINTS, Purpose};
+use super::names;
 use super::restated::Restated;
 use crate::failure::unusable;
 
@@ -42,7 +43,7 @@ impl Authorities {
         let with_anchor = |certificate: CertificateDer<'static>| {
             Fields::parse(&certificate)?;
             let anchor = webpki::anchor_from_trusted_cert(&certificate).ok()?.to_owned();
-            Some((certificate, anchor))
+            Some((certificate, TrustAnchor { name_constraints: None, ..anchor }))
         };
         let (certificates, anchors) = certificates.into_iter().filter_map(with_anchor).unzip();
         Self { certificates, anchors }
@@ -104,23 +105,26 @@ impl Authorities {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Verified, Error> {
-        let restated = Restated::new(leaf);
-        let algorithms = restated.algorithms();
+        let intermediates: Vec<_> = intermediates.iter().filter_map(|it| Fields::parse(it)).collect();
+        let above = intermediates.iter().map(|it| Restated::new(it, false));
+        let chain: Vec<_> = std::iter::once(Restated::new(leaf, true)).chain(above).collect();
+        let intermediates: Vec<_> = chain[1..].iter().map(|copy| copy.certificate.clone()).collect();
+        let algorithms = Restated::algorithms(&chain);
         let algorithms: Vec<_> =
             algorithms.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
-        let check = |path: &VerifiedPath<'_>| self.check_issuers(leaf, path, purpose, now).map(drop);
-        let end = EndEntityCert::try_from(&restated.certificate)?;
+        let check = |path: &VerifiedPath<'_>| self.check_issuers(&chain, path, purpose, now).map(drop);
+        let end = EndEntityCert::try_from(&chain[0].certificate)?;
         let among = |anchors: &[TrustAnchor<'_>]| {
             let path = end.verify_for_usage(
                 &algorithms,
                 anchors,
-                intermediates,
+                &intermediates,
                 now,
                 AnyPurpose,
                 None,
                 Some(&check),
             )?;
-            self.check_issuers(leaf, &path, purpose, now)
+            self.check_issuers(&chain, &path, purpose, now)
         };
         among(&self.anchors).map_err(|error| {
             if error != Error::InvalidSignatureForPublicKey {
@@ -138,19 +142,29 @@ impl Authorities {
 
     fn check_issuers(
         &self,
-        leaf: &Fields<'_>,
+        chain: &[Restated<'_>],
         path: &VerifiedPath<'_>,
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Verified, Error> {
         // A renewed authority has an equal anchor, and other dates.
         let root = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
-        let root = &self.certificates[root.ok_or(Error::UnknownIssuer)?];
-        let issuers = path.intermediate_certificates().map(webpki::Cert::der).chain([root[..].into()]);
-        let mut verified = Verified { expiry: leaf.not_after, has_name_constraints: false };
-        for (below, issuer) in issuers.enumerate() {
-            let issuer = Fields::parse(&issuer).ok_or(Error::BadDer)?;
-            check_dates(&issuer, now)?;
+        let root = Fields::parse(&self.certificates[root.ok_or(Error::UnknownIssuer)?]);
+        let original = |copy: &webpki::Cert<'_>| {
+            Some(Restated::find(chain, Fields::parse(&copy.der())?.signed)?.original)
+        };
+        let issuers = path.intermediate_certificates().map(original).chain([root.as_ref()]);
+        let links: Vec<_> = [Some(chain[0].original)]
+            .into_iter()
+            .chain(issuers)
+            .collect::<Option<_>>()
+            .ok_or(Error::BadDer)?;
+        let mut verified = Verified { expiry: links[0].not_after, has_name_constraints: false };
+        for (below, issuer) in links[1..].iter().enumerate() {
+            check_dates(issuer, now)?;
+            if !links[..=below].iter().all(|link| names::permits(issuer, link)) {
+                return Err(Error::NameConstraintViolation);
+            }
             if !issuer.is_authority() {
                 return Err(Error::EndEntityUsedAsCa);
             }

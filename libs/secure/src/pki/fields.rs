@@ -6,14 +6,17 @@ use std::time::Duration;
 use time::{Date, Month};
 use tokio_rustls::rustls::pki_types::UnixTime;
 
+use super::names::{DNS_NAME, IP_ADDRESS};
 use crate::der::{self, Element, tag};
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const KEY_USAGE: &[u8] = &[0x55, 29, 15];
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
+pub(super) const ALTERNATIVE_NAMES: &[u8] = &[0x55, 29, 17];
 pub(super) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 29, 19];
 pub(super) const NAME_CONSTRAINTS: &[u8] = &[0x55, 29, 30];
 pub(super) const POLICIES: &[u8] = &[0x55, 29, 32];
+pub(super) const POLICY_MAPPINGS: &[u8] = &[0x55, 29, 33];
+pub(super) const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 29, 54];
 const PURPOSES: &[u8] = &[0x55, 29, 37];
 const ANY_PURPOSE: &[u8] = &[0x55, 29, 37, 0];
 
@@ -103,10 +106,11 @@ impl<'a> Fields<'a> {
 
     /// The host names and IP addresses among the subject alternative names.
     pub(crate) fn hosts(&self) -> Vec<String> {
-        const DNS_NAME: u8 = 0x82;
-        const IP_ADDRESS: u8 = 0x87;
         let host = |Element { tag, content, .. }: Element<'_>| match tag {
-            DNS_NAME if content.is_ascii() => String::from_utf8(content.to_vec()).ok(),
+            // A name that looks like an address would evade the constraints on addresses.
+            DNS_NAME if content.is_ascii() => {
+                String::from_utf8(content.to_vec()).ok().filter(|name| name.parse::<IpAddr>().is_err())
+            }
             IP_ADDRESS => {
                 let v4 = <[u8; 4]>::try_from(content).map(IpAddr::from);
                 Some(v4.or_else(|_| <[u8; 16]>::try_from(content).map(IpAddr::from)).ok()?.to_string())
@@ -151,7 +155,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The members of an extension that is a sequence. A malformed one has none, so it grants nothing.
-    fn list(&self, id: &[u8]) -> Option<Vec<Element<'a>>> {
+    pub(super) fn list(&self, id: &[u8]) -> Option<Vec<Element<'a>>> {
         Some(der::inner(self.extension(id)?, tag::SEQUENCE).and_then(der::all).unwrap_or_default())
     }
 }

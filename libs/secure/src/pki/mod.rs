@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `fields` | decodes a certificate |
 //! | `authorities` | verifies a chain, by webpki |
+//! | `names` | compares alternative names with hosts, and with name constraints |
 //! | `restated` | gives webpki the certificates that it would refuse for their form |
 //! | `revocations` | decodes a list of revoked certificates |
 //! | `algorithms` | the signatures and keys that can be used, and the names of the others |
@@ -13,6 +14,7 @@ pub(crate) mod algorithms;
 mod authorities;
 mod ecdsa;
 mod fields;
+mod names;
 mod restated;
 mod revocations;
 #[cfg(test)]
@@ -20,5 +22,5 @@ pub(crate) mod tests;
 
 pub(crate) use self::authorities::Authorities;
 pub(crate) use self::fields::{Fields, Purpose};
-pub(crate) use self::restated::check_host;
+pub(crate) use self::names::stands_for;
 pub(crate) use self::revocations::Revocations;

@@ -1,68 +1,68 @@
-//! Gives webpki the certificates that Go and OpenSSL accept at the end of a chain, and that it refuses for their
-//! form: those of X.509 version 1, and those marked as an authority, as `openssl req -x509` does.
+//! Gives webpki the certificates that Go and OpenSSL accept, and that it refuses for their form or their names: those
+//! of X.509 version 1, those at the end of a chain that are marked as an authority, as `openssl req -x509` does, and
+//! those that the module `names` describes.
 //!
-//! Such a certificate is encoded again as version 3. webpki applies all its rules to that copy, except that the
-//! issuer's signature is verified over the original bytes. The copy has no basic constraints, so it can never stand
-//! in for an intermediate.
+//! Each certificate is encoded again as version 3, without the extensions that are checked elsewhere. webpki applies
+//! all its rules to that copy, except that the issuer's signature is verified over the original bytes.
 
-use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
+    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
 };
-use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, Error};
 
 use super::algorithms::SUPPORTED;
-use super::fields::{BASIC_CONSTRAINTS, Fields, POLICIES};
+use super::fields::{
+    ALTERNATIVE_NAMES, BASIC_CONSTRAINTS, Fields, INHIBIT_ANY_POLICY, NAME_CONSTRAINTS, POLICIES,
+    POLICY_MAPPINGS,
+};
 use crate::der::{self, tag};
 
 const VERSION_3: &[u8] = &[tag::EXPLICIT_0, 3, tag::INTEGER, 1, 2];
 
-/// No policy is required, so a critical list of them is no obstacle.
-const OMITTED: [&[u8]; 2] = [BASIC_CONSTRAINTS, POLICIES];
+/// No policy is required, so critical statements about policies are no obstacle.
+const OMITTED: [&[u8]; 5] =
+    [ALTERNATIVE_NAMES, NAME_CONSTRAINTS, POLICIES, POLICY_MAPPINGS, INHIBIT_ANY_POLICY];
 
 /// The copy of a certificate.
 #[derive(Debug)]
 pub(super) struct Restated<'a> {
     pub(super) certificate: CertificateDer<'static>,
     signed: Vec<u8>,
-    original: &'a [u8],
+    pub(super) original: &'a Fields<'a>,
 }
 
-/// An algorithm that verifies the original in place of its copy.
+/// An algorithm that verifies the originals in place of their copies.
 #[derive(Debug)]
-pub(super) struct OverOriginal<'a>(&'a Restated<'a>, &'static dyn SignatureVerificationAlgorithm);
-
-/// Checks that a certificate has `host` among its subject alternative names.
-pub(crate) fn check_host(certificate: &[u8], host: &ServerName<'_>) -> Result<(), Error> {
-    let restated = Restated::new(&Fields::parse(certificate).ok_or(CertificateError::BadEncoding)?);
-    verify_server_name(&ParsedCertificate::try_from(&restated.certificate)?, host)
-}
+pub(super) struct OverOriginal<'a>(&'a [Restated<'a>], &'static dyn SignatureVerificationAlgorithm);
 
 impl<'a> Restated<'a> {
-    pub(super) fn new(fields: &Fields<'a>) -> Self {
-        let kept = fields.extensions.iter().filter(|extension| !OMITTED.contains(&extension.id));
+    /// The copy of a leaf has no basic constraints, so it can never stand in for an intermediate.
+    pub(super) fn new(fields: &'a Fields<'a>, is_leaf: bool) -> Self {
+        let is_omitted = |id| OMITTED.contains(&id) || (is_leaf && id == BASIC_CONSTRAINTS);
+        let kept = fields.extensions.iter().filter(|extension| !is_omitted(extension.id));
         let mut extensions: Vec<u8> = kept.flat_map(|extension| extension.whole).copied().collect();
         if !extensions.is_empty() {
             extensions = der::encode(tag::EXPLICIT_3, &der::encode(tag::SEQUENCE, &extensions));
         }
         let signed = der::encode(tag::SEQUENCE, &[VERSION_3, fields.core, &extensions].concat());
         let certificate = der::encode(tag::SEQUENCE, &[&signed, fields.trailer].concat()).into();
-        Self { certificate, signed, original: fields.signed }
+        Self { certificate, signed, original: fields }
     }
 
-    pub(super) fn algorithms(&self) -> Vec<OverOriginal<'_>> {
-        SUPPORTED.all.iter().map(|algorithm| OverOriginal(self, *algorithm)).collect()
+    /// The first of a chain with these signed bytes. Originals that differ only in omitted extensions have the same
+    /// bytes, so whoever checks those extensions must choose as the signature's check does.
+    pub(super) fn find<'c>(chain: &'c [Self], signed: &[u8]) -> Option<&'c Self> {
+        chain.iter().find(|copy| copy.signed == signed)
+    }
+
+    pub(super) fn algorithms(chain: &'a [Self]) -> Vec<OverOriginal<'a>> {
+        SUPPORTED.all.iter().map(|algorithm| OverOriginal(chain, *algorithm)).collect()
     }
 }
 
 impl SignatureVerificationAlgorithm for OverOriginal<'_> {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        self.1.verify_signature(
-            key,
-            if message == self.0.signed { self.0.original } else { message },
-            signature,
-        )
+        let copy = Restated::find(self.0, message).ok_or(InvalidSignature)?;
+        self.1.verify_signature(key, copy.original.signed, signature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {

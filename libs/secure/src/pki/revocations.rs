@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::fields::Fields;
 use crate::der::{self, tag};
 
-/// The serial numbers of revoked certificates.
+/// The serial numbers and the keys of revoked certificates. A key is never mistaken for the much shorter number.
 #[derive(Debug, Default)]
 pub(crate) struct Revocations(BTreeSet<Vec<u8>>);
 
@@ -29,9 +29,22 @@ impl Revocations {
         Some(())
     }
 
+    /// Adds the key of a certificate, which its renewals share. `None` if it is malformed.
+    pub(crate) fn add_certificate(&mut self, certificate: &[u8]) -> Option<()> {
+        self.0.insert(Fields::parse(certificate)?.key.whole.to_vec());
+        Some(())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn contains(&self, certificate: &[u8]) -> bool {
-        let serial = || serial_number(Fields::parse(certificate)?.core);
-        !self.0.is_empty() && serial().is_none_or(|serial| self.0.contains(&serial))
+        let is_listed = || {
+            let fields = Fields::parse(certificate)?;
+            Some(self.0.contains(fields.key.whole) || self.0.contains(&serial_number(fields.core)?))
+        };
+        !self.is_empty() && is_listed().unwrap_or(true)
     }
 }
 

@@ -11,6 +11,7 @@ use crate::acceptor::Acceptor;
 use crate::audit::AuditLog;
 use crate::connector::ClientTls;
 use crate::files::{FileError, RELOAD_INTERVAL, Reloadable};
+use crate::revoked::Revoked;
 use crate::secret::{Secret, random};
 use crate::settings::{Mode, Settings};
 use crate::users::{Salts, Users};
@@ -21,6 +22,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// the removal of a user.
 pub(super) struct Material {
     pub(super) acceptor: Option<Arc<Reloadable<Acceptor>>>,
+    revoked: Revoked,
     pub(super) to_nodes: Option<ClientTls>,
     pub(super) to_zookeeper: Option<ClientTls>,
     pub(super) zookeeper_secrets: Option<Reloadable<Vec<Secret>>>,
@@ -33,12 +35,14 @@ impl Material {
     fn load(shared: &Shared) -> Result<Self, FileError> {
         let settings = &shared.settings;
         let identity = settings.cert.clone().zip(settings.key.clone());
+        let revoked =
+            settings.revocations.as_ref().map(|path| Revoked::open(path, settings.may_lack_revocations));
+        let revoked = revoked.transpose()?.unwrap_or_default();
         let acceptor = identity.map(|(cert, key)| {
-            let revocations = shared.policy.as_ref().and_then(|policy| policy.revocations.clone());
-            let paths = [&settings.cert, &settings.key, &settings.ca, &settings.client_ca, &revocations];
-            let (settings, policy) = (settings.clone(), shared.policy.clone());
-            Reloadable::new(paths.into_iter().flatten().cloned(), move |previous| {
-                Acceptor::load(&cert, &key, &settings, policy.as_ref(), previous)
+            let paths = [&settings.cert, &settings.key, &settings.ca, &settings.client_ca];
+            let (settings, policy, revoked) = (settings.clone(), shared.policy.clone(), revoked.clone());
+            Reloadable::in_parts(paths.into_iter().flatten().cloned(), move |previous, fault| {
+                Acceptor::load((&cert, &key), &revoked, &settings, policy.as_ref(), previous, fault)
             })
         });
         let acceptor = acceptor.transpose()?.map(Arc::new);
@@ -69,6 +73,7 @@ impl Material {
                 settings.zookeeper.ca.as_ref().or(settings.ca.as_ref()),
             )?,
             acceptor,
+            revoked,
             zookeeper_secrets: zookeeper_secrets.transpose()?,
             users: users.transpose()?,
             salts,
@@ -136,6 +141,7 @@ impl Security {
             ("certificates", material.acceptor.as_deref().map(Reloadable::reload)),
             ("certificates", material.to_nodes.as_ref().map(ClientTls::reload)),
             ("certificates", material.to_zookeeper.as_ref().map(ClientTls::reload)),
+            ("revocations", material.revoked.reload()),
             ("users", material.users.as_ref().map(Reloadable::reload)),
             ("ZooKeeper secret", material.zookeeper_secrets.as_ref().map(Reloadable::reload)),
         ];

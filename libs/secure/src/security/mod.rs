@@ -131,7 +131,16 @@ impl Security {
     /// # Errors
     /// The login is refused, which can happen although it `is_correct`.
     pub async fn conclude_login(&self, login: Login<'_>, is_correct: bool) -> Result<(), LoginError> {
-        let (verdict, due) = self.0.logins.judge(login, is_correct);
+        self.conclude(login, is_correct, None).await
+    }
+
+    async fn conclude(
+        &self,
+        login: Login<'_>,
+        is_correct: bool,
+        password: Option<&[u8]>,
+    ) -> Result<(), LoginError> {
+        let (verdict, due) = self.0.logins.judge(login, is_correct, password);
         let Login { user, address, mechanism } = login;
         let succeeded = verdict.is_ok();
         self.audit(Record {
@@ -172,7 +181,7 @@ impl Security {
         let filed = users.password(login.user).filter(|filed| Some(filed.normalised()) == given);
         let password = filed.map_or(password, |filed| filed.expose().as_bytes());
         let is_correct = self.0.logins.matches(login, password, verifier).await;
-        self.conclude_login(login, is_correct).await
+        self.conclude(login, is_correct, Some(password)).await
     }
 
     /// Appends a record to the audit log, if there is one. It never blocks.

@@ -36,6 +36,9 @@ pub struct SecurityFlags {
     /// PEM file with the authorities that sign the certificates of clients [default: client-ca.pem of --secure]
     #[arg(long, value_name = "FILE")]
     pub tls_client_ca: Option<PathBuf>,
+    /// File with revocation lists, or with the revoked certificates [default: revoked.pem of --secure, if it exists]
+    #[arg(long, value_name = "FILE")]
+    pub tls_crl: Option<PathBuf>,
     /// Hosts that may be nodes, such as kv*.example.com; needed if --tls-ca signs other certificates too
     /// [default: any]
     #[arg(long, value_name = "PATTERN,…")]
@@ -98,6 +101,7 @@ impl SecurityFlags {
             ("tls", tls != Mode::Off, "--secure, or --tls-cert and --tls-key", cert.is_some()),
             ("tls-ca", ca.is_some(), "--tls-cert and --tls-key", cert.is_some()),
             ("tls-client-ca", client_ca.is_some(), "--tls-cert and --tls-key", cert.is_some()),
+            ("tls-crl", flags.tls_crl.is_some(), "--tls-cert and --tls-key", cert.is_some()),
             ("zookeeper-acl ours", is_private, "--secure or --zookeeper-secret-file", secret_file.is_some()),
         ];
         if let Some(&(given, _, missing, _)) = rules.iter().find(|(_, applies, _, holds)| *applies && !holds)
@@ -113,6 +117,8 @@ impl SecurityFlags {
             key,
             ca,
             client_ca,
+            may_lack_revocations: flags.tls_crl.is_none() && folder.may_lack_revocations,
+            revocations: flags.tls_crl.or(folder.revocations),
             node_names: names(flags.tls_node_names.as_deref().unwrap_or_default()),
             users: flags.users,
             admins: names(flags.admins.as_deref().unwrap_or("admin")),
@@ -173,6 +179,7 @@ mod tests {
             "--tls-key k",
             "--tls-ca c",
             "--tls-client-ca c",
+            "--tls-crl c",
             "--zookeeper-acl ours",
         ] {
             assert!(check(line).unwrap_err().contains("requires"), "{line}");

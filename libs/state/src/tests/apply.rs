@@ -259,3 +259,13 @@ fn the_state_of_a_node_that_knows_no_members_yet_opens_again() {
     }
     Model::at(0).check(&open(dir.path()));
 }
+
+#[test]
+fn format_6_opens_in_place_and_is_marked_as_newer() {
+    let dir = tempdir().expect("a directory");
+    drop(open(dir.path()));
+    let current = dir.path().join("CURRENT");
+    fs::write(&current, "quorumkv state format 6\n1\n").expect("write");
+    Model::at(0).check(&open(dir.path()));
+    assert_eq!(fs::read_to_string(&current).expect("read"), "quorumkv state format 7\n1\n");
+}

@@ -171,7 +171,18 @@ impl ConnectionContext {
     ) -> Result<(), CloseReason> {
         let (to_writer, in_flight) = mpsc::channel(MAX_IN_FLIGHT);
         let writing = self.clone().write(writer, in_flight);
-        let reading = self.read(reader, sender, to_writer);
+        let user = sender.session.principal.user().filter(|_| sender.session.has_password).cloned();
+        // Only the reading ends, so that a user who changes its own password gets the answer.
+        let reading = async {
+            let reading = self.read(reader, sender, to_writer);
+            let Some(user) = user else { return reading.await };
+            tokio::select! {
+                read = reading => read,
+                () = self.directory.password_replaced(&user) => {
+                    Err(CloseReason::Requested("its user has a new password".to_owned()))
+                }
+            }
+        };
         tokio::pin!(writing, reading);
         tokio::select! {
             // Requests already received are still completed.

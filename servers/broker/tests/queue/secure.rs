@@ -55,6 +55,7 @@ fn a_closed_cluster_serves_its_users_and_nobody_else() -> Result<()> {
     closed.the_console_shows_what_the_user_may_see()?;
     closed.the_console_follows_the_rights_on_groups_settings_and_sizes()?;
     closed.users_survive_restarts_and_lost_disks()?;
+    closed.a_new_password_ends_the_connections_of_the_old_one()?;
     closed.a_removed_user_is_disconnected()?;
     closed.a_broker_without_a_quorum_calls_no_password_wrong()?;
     let audit = closed.cluster.audit_logs();
@@ -159,6 +160,17 @@ impl Closed {
         self.cluster.lose_disk(self.follower)?;
         self.cluster.spawn(self.follower)?;
         self.sees(self.follower, &["goals", "listed"])
+    }
+
+    fn a_new_password_ends_the_connections_of_the_old_one(&self) -> Result<()> {
+        let mut open =
+            (0..3).map(|at| self.web.connect(&self.cluster.address(at))).collect::<Result<Vec<_>, _>>()?;
+        self.administer(&set_user("web", Secret::generate().expose()))?;
+        open.iter_mut().try_for_each(|stream| self.web.await_close(stream))?;
+        self.administer(&set_user("web", PASSWORD))?;
+        self.cluster.wait_until("the password is back", |cluster| {
+            Ok((0..3).all(|at| self.web.topics(&cluster.address(at)).is_ok()))
+        })
     }
 
     fn a_removed_user_is_disconnected(&self) -> Result<()> {

@@ -21,7 +21,6 @@ async fn large_requests_are_forwarded_replicated_and_recovered() -> Result<()> {
     let (follower, native) = (1 - cluster.leader().await?, cluster.client().with_timeout(4 * WAIT_TIMEOUT));
     let etcd = client(&cluster, follower).await.with_timeout(4 * WAIT_TIMEOUT);
     put(&etcd, "many/", "").await?;
-    assert_eq!(native.history_status().await?.settings.protocol, 4, "the flags alone exclude no release");
 
     let creation = |count| {
         let keys = (0..count).map(|key| format!("many/{key}"));

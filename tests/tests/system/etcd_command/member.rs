@@ -23,6 +23,8 @@ pub(super) const PEER: usize = 1;
 pub(super) const EXTRA: usize = 2;
 
 pub(super) struct Member {
+    /// Its environment.
+    pub(super) variables: Vec<(&'static str, &'static str)>,
     process: Option<KillOnDrop>,
     ports: [ReservedPort; 3],
     systemd: UnixDatagram,
@@ -39,7 +41,8 @@ impl Member {
     pub(super) fn new() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let ports = [ReservedPort::reserve()?, ReservedPort::reserve()?, ReservedPort::reserve()?];
-        Ok(Self { process: None, ports, systemd: UnixDatagram::bind(dir.path().join("notify"))?, dir })
+        let systemd = UnixDatagram::bind(dir.path().join("notify"))?;
+        Ok(Self { variables: Vec::new(), process: None, ports, systemd, dir })
     }
 
     pub(super) fn address(&self, port: usize) -> SocketAddr {
@@ -54,6 +57,7 @@ impl Member {
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         command.args(flags.split_whitespace()).env("NOTIFY_SOCKET", self.dir.path().join("notify"));
+        command.envs(self.variables.iter().copied());
         command.current_dir(&self.dir).stderr(File::create(self.dir.path().join("stderr"))?);
         self.process = Some(KillOnDrop(command.spawn()?));
         Ok(())
@@ -75,8 +79,10 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn write(&self, name: &str, content: &str) -> Result<()> {
-        Ok(fs::write(self.dir.path().join(name), content)?)
+    pub(super) fn write(&self, name: &str, content: &str) -> Result<PathBuf> {
+        let path = self.dir.path().join(name);
+        fs::write(&path, content)?;
+        Ok(path)
     }
 
     pub(super) fn file(&self, name: &str) -> String {

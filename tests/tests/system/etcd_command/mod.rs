@@ -162,6 +162,40 @@ async fn the_flags_for_http_history_tokens_and_the_log_take_effect() -> Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_root_password_closes_every_port_of_a_cluster_that_lacks_a_member() -> Result<()> {
+    let (mut members, absent) = ([Member::new()?, Member::new()?], Member::new()?);
+    let [a, b, c] = [&members[0], &members[1], &absent].map(|member| member.address(PEER));
+    for (member, name) in members.iter_mut().zip(["a", "b"]) {
+        member.variables.push(("ETCD_ROOT_PASSWORD", "pw"));
+        let flags = format!("--name={name} --initial-cluster=a=http://{a},b=http://{b},c=http://{c}");
+        member.spawn(["http"; 2], &flags)?;
+    }
+    for member in &members {
+        member.ready().await?;
+        let client = member.client(None).await?;
+        assert_eq!(client.call(PutRequest::new("k", "v")).await.err(), Some(Status::USER_EMPTY));
+    }
+    let client = members[0].client(None).await?;
+    let token = client.call(AuthenticateRequest { name: "root".into(), password: "pw".into() }).await?.token;
+    // Such a name needs protocol 6, which the founders have enabled without the third member.
+    let user =
+        AuthUserAddRequest { name: "system:node/ü 1".into(), password: "pw".into(), ..Default::default() };
+    client.with_metadata("token", &token)?.call(user).await?;
+
+    let (binary, secret) = (kvctl_binary()?, members[0].write("secret", "pw")?);
+    let kvctl = |words: &str| {
+        let output =
+            Command::new(&binary).env_clear().args(["-e", &a.to_string()]).args(words.split(' ')).output();
+        output.map(|output| output.status.code())
+    };
+    for words in ["member list", &format!("member remove {c}"), &format!("drain {a}")] {
+        assert_eq!(kvctl(words)?, Some(8), "{words}");
+    }
+    assert_eq!(kvctl(&format!("member list --user root --secret-file {}", secret.display()))?, Some(0));
+    Ok(())
+}
+
 async fn fails_soon(client: &Client, request: RangeRequest, expected: Status) -> Result<()> {
     let fails = async || match client.call(request.clone()).await {
         Err(status) if status == expected => Ok(()),

@@ -136,6 +136,8 @@ async fn a_user_has_exactly_its_rights(shell: &Shell, cluster: &Cluster) -> Resu
         ("get shared/absent", 3),
         ("lock app/lock -- /bin/true", 0),
         ("put app/short v --ttl 10min", 0),
+        ("mv app/short app/moved", 4),
+        ("mv app/short app/moved --keep-leases", 0),
         ("member list", 0),
         ("put shared/k v", 8),
         ("get app2", 8),
@@ -251,7 +253,16 @@ async fn passwords_and_certificates_log_in(shell: &Shell, cluster: &Cluster) -> 
     shell.run(cluster, batch, "get app/k", 0).await?;
     has(&shell.run(cluster, anna, "user show batch", 0).await?, "batch\tcertificate\tapp\t")?;
     shell.run(cluster, anna, "user revoke batch --role app", 0).await?;
-    shell.run(cluster, batch, "get app/k", 8).await.map(drop)
+    shell.run(cluster, batch, "get app/k", 8).await?;
+
+    // This change ends the connection that makes it.
+    fs::write(shell.path().join("other.secret"), "another long password")?;
+    for (old, new) in [("anna.secret", "other.secret"), ("other.secret", "anna.secret")] {
+        let line = format!("--secret-file {old} user passwd anna --password-file {new}");
+        shell.run(cluster, anna, &line, 0).await?;
+        shell.run(cluster, anna, &format!("--secret-file {old} get app/k"), 8).await?;
+    }
+    Ok(())
 }
 
 async fn benchmarks_log_in(shell: &Shell, cluster: &Cluster) -> Result<()> {

@@ -5,6 +5,7 @@ use std::process::Output;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Version;
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::{check_serving, wait_identical};
 use quorumkv_tests::cluster::writers::Load;
@@ -35,7 +36,10 @@ async fn a_cluster_is_recovered_from_one_stale_node() -> Result<()> {
     check_serving(&new, &[0, 1, 2]).await?;
     let status = new.client().history_status().await?;
     ensure!(status.at.get() > kept_to + 1_000_000_000, "lost versions may be used again: {status:?}");
-    ensure!(status.settings.protocol == 0, "nodes of earlier releases can no longer join: {status:?}");
+    ensure!(
+        status.settings.protocol == VERSIONS.highest,
+        "the first command would need all members: {status:?}"
+    );
     Ok(new.end().await?)
 }
 

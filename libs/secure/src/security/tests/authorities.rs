@@ -52,6 +52,50 @@ async fn an_authority_vouches_only_within_its_dates_and_constraints() {
 }
 
 #[tokio::test]
+async fn names_within_the_constraints_of_any_issuer_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = Pki::new(dir.path(), "root", None);
+    let below = Pki::with(dir.path(), "below", Some(&root), |it| {
+        let permitted_subtrees = vec![
+            GeneralSubtree::Rfc822Name("corp.example".to_owned()),
+            GeneralSubtree::DnsName("etcd".to_owned()),
+        ];
+        it.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    });
+    let server = Security::open(settings(below.issue("*.etcd", YEAR), &root, &root, &["kv*"])).unwrap();
+    for (address, is_accepted) in [("ann@corp.example", true), ("ann@other.example", false)] {
+        let names = vec![rcgen::SanType::Rfc822Name(address.try_into().unwrap())];
+        let ann = client(&root, Some(below.issue_with("ann", |it| it.subject_alt_names.clone_from(&names))));
+        assert_eq!(connect(&ann, "etcd-1.etcd", &server).await.0.is_ok(), is_accepted, "{address}");
+    }
+}
+
+#[tokio::test]
+async fn a_broken_certificate_holds_up_neither_a_revocation_nor_the_removal_of_an_authority() {
+    let dir = tempfile::tempdir().unwrap();
+    let [nodes, users, old] = ["nodes", "users", "old"].map(|name| Pki::new(dir.path(), name, None));
+    fs::write(users.ca(), users.issuer.pem() + &old.issuer.pem()).unwrap();
+    let (own, list) = (nodes.issue("kv1", YEAR), dir.path().join("revoked.pem"));
+    let mut settings = settings(own.clone(), &nodes, &users, &[]);
+    (settings.revocations, settings.may_lack_revocations) = (Some(list.clone()), true);
+    let server = Security::open(settings).unwrap();
+    let stolen = users.issue("ann", YEAR);
+    let clients =
+        [stolen.clone(), old.issue("bob", YEAR), users.issue("eve", YEAR)].map(|it| client(&nodes, Some(it)));
+    let (_open, accepted) = connect(&clients[0], "kv1", &server).await;
+    assert_eq!(caller(&clients[1], &server).await, "user bob");
+
+    fs::write(own.0, "incomplete").unwrap();
+    fs::write(users.ca(), users.issuer.pem()).unwrap();
+    fs::copy(stolen.0, list).unwrap();
+    server.reload();
+    for (client, expected) in clients.iter().zip(["refused", "refused", "user eve"]) {
+        assert_eq!(caller(client, &server).await, expected);
+    }
+    assert!(accepted.unwrap().read_u8().await.unwrap_err().to_string().contains("revoked"));
+}
+
+#[tokio::test]
 async fn the_end_of_an_authority_is_announced_unless_it_was_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let [nodes, users] =

@@ -37,12 +37,12 @@ async fn a_guess_that_is_cancelled_at_once_counts_if_the_right_one_would_have_pa
     let dir = tempfile::tempdir().unwrap();
     let server = open(dir.path());
     log_in(&server, "ann", "correct horse").await.unwrap();
-    let hasty = |password| {
+    let hasty = |password: &str| {
         let attempt = std::pin::pin!(log_in(&server, "ann", password));
         attempt.poll(&mut Context::from_waker(Waker::noop()))
     };
     assert_eq!(hasty("correct horse"), Poll::Ready(Ok(())));
-    assert!((0..100).all(|_| hasty("guess") != Poll::Ready(Ok(()))));
+    assert!((0..100).all(|guess| hasty(&guess.to_string()) != Poll::Ready(Ok(()))));
     assert_eq!(server.statistics().failed_logins, 100);
     assert_ne!(hasty("correct horse"), Poll::Ready(Ok(())));
 }

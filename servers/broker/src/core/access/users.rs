@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use quorumkv_secure::check_user_name;
 use quorumkv_secure::scram::{Hash, Verifier};
 
 use crate::core::admin::refused;
@@ -100,7 +99,10 @@ impl Core {
     ) -> Result<CatalogChange, ApiError> {
         let unacceptable = |message: &str| (ErrorCode::UnacceptableCredential, message.to_owned());
         let ScramCredentialUpsertion { name, salt, salted_password, .. } = upsertion;
-        check_user_name(name).map_err(unacceptable)?;
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
+        if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
+            return Err(unacceptable("a name has 1 to 64 characters: ASCII letters, digits, and ._-@"));
+        }
         let (hash, length) = mechanism(upsertion.mechanism)?;
         let iterations = u32::try_from(upsertion.iterations).ok().filter(|it| ITERATIONS.contains(it));
         let iterations = iterations.ok_or_else(|| unacceptable("the iterations must be 4096 to 16384"))?;

@@ -48,8 +48,7 @@ impl Credential {
     }
 }
 
-/// Whether a certificate with this name is a login. There are no revocation lists, so `--users` serves to
-/// withdraw one.
+/// Whether a certificate with this name is a login. If there is a file of `--users`, it has to list the name.
 fn accepts_certificate(security: &Security, readers: &Readers, user: &str) -> bool {
     security.settings().users.is_none()
         || security.users().contains(user)

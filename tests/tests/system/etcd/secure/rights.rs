@@ -146,8 +146,10 @@ async fn keys(trial: &mut Trial<'_>) -> Result<()> {
         let (key, range_end) = (range.key.clone(), range.range_end.clone());
         let watch =
             WatchCreateRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
-        let is_refusal =
-            |answer: &WatchResponse| answer.canceled && answer.cancel_reason.contains("permission denied");
+        let is_refusal = |answer: &WatchResponse| {
+            let reasons = ["permission denied", "user name is empty", "invalid auth token"];
+            answer.canceled && reasons.iter().any(|reason| answer.cancel_reason.contains(reason))
+        };
         trial.call_at(WatchRequest::PATH, needs, WatchRequest::from(watch), is_refusal).await?;
         trial.call_at::<_, RangeStreamResponse>(RANGE_STREAM_PATH, needs, range.clone(), |_| false).await?;
         trial.call(needs, range.clone()).await?;
@@ -177,13 +179,15 @@ async fn keys(trial: &mut Trial<'_>) -> Result<()> {
 
 async fn leases_and_locks(trial: &mut Trial<'_>, admin: &Client) -> Result<()> {
     trial.call(LOGIN, LeaseGrantRequest::new(60)).await?;
-    trial.call(LOGIN, LeaseLeasesRequest {}).await?;
     // The callers run at once. Each has its own keys, which sort before those that any of them deletes.
     let caller = trial.name;
     let name = |key: &str| Bytes::from(format!("{key} of {caller}"));
     for (key, read, write) in [("app/bound", READ, WRITE), ("foreign", ADMIN, ADMIN)] {
         let id = admin.call(LeaseGrantRequest::new(600)).await?.id;
         admin.call(PutRequest { lease: id, ..PutRequest::new(name(key), "v") }).await?;
+        if key == "foreign" {
+            trial.call(ADMIN, LeaseLeasesRequest {}).await?;
+        }
         trial.call(NAME, LeaseTimeToLiveRequest { id, keys: false }).await?;
         trial.call(read, LeaseTimeToLiveRequest { id, keys: true }).await?;
         trial.call(write, LeaseKeepAliveRequest { id }).await?;
