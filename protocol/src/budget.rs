@@ -93,7 +93,8 @@ where
     D: Deserializer<'de>,
     S: Sequence<Element: Deserialize<'de>>,
 {
-    let cost = size_of::<S::Element>();
+    // A file in JSON is no frame, and must not depend on what the thread's last frame has left.
+    let cost = if deserializer.is_human_readable() { 0 } else { size_of::<S::Element>() };
     deserializer.deserialize_seq(Bounded::<S::Element, S, MAX> { cost, usual: MAX, sequence: PhantomData })
 }
 

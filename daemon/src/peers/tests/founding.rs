@@ -165,7 +165,7 @@ fn data_of_etcd_is_given_up_only_for_a_cluster_that_waits_for_its_member() {
 
 #[test]
 fn of_two_clusters_an_empty_node_joins_only_one_that_serves() {
-    let decide = |members: &[Announcement]| run(&mut [applicant(3, Founding::Majority, None)], members, 0..5);
+    let decide = |members: &[Announcement]| run(&mut [applicant(3, Founding::All, None)], members, 0..5);
     let led = |mut node: Announcement| {
         node.replica = Some(ReplicaReport {
             last_epoch: Epoch::ZERO,
