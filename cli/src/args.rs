@@ -271,7 +271,7 @@ pub(crate) enum Command {
     Recover(RecoverArguments),
     /// Import keys from a file: JSON lines, a table, or an etcd or Consul export
     #[command(
-        after_help = "Examples:\n  kvctl import backup.jsonl\n  kvctl import table.csv --prefix staging/\n  \
+        after_help = "Examples:\n  kvctl import keys.jsonl\n  kvctl import table.csv --prefix staging/\n  \
         etcdctl get '' --prefix -w json | kvctl import -\n\n\
         A line is {\"key\": …, \"value\": …}, or key_base64 and value_base64 for data that is not UTF-8.\n\
         A table names the columns key and value in its first line.\n\
@@ -280,8 +280,8 @@ pub(crate) enum Command {
     Import(ImportArguments),
     /// Export all keys with a prefix as JSON lines
     #[command(
-        after_help = "Examples:\n  kvctl export --file backup.jsonl\n  kvctl export user/ | gzip >users.jsonl.gz\n\n\
-        Each page of 1000 keys is one snapshot; concurrent changes may or may not be included."
+        after_help = "Examples:\n  kvctl export --file keys.jsonl\n  kvctl export user/ | gzip >users.jsonl.gz\n\n\
+        All keys are those of one version. `kvctl backup` also keeps versions, leases and users."
     )]
     Export(ExportArguments),
     /// Write a point-in-time snapshot of all keys to a file

@@ -50,7 +50,9 @@ fn dispatch(invocation: Invocation, output: &mut Output) -> Result<(), Failure> 
     if let Task::Recover(recovery) = &invocation.task {
         return recover::run(recovery, output);
     }
-    run_on(1, online(invocation, output))
+    // A listing keeps its snapshot alive while it waits for its reader.
+    let threads = if matches!(invocation.task, Task::Scan(_) | Task::Export(_)) { 2 } else { 1 };
+    run_on(threads, online(invocation, output))
 }
 
 /// The commands that need the cluster.
@@ -66,9 +68,9 @@ async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failu
         Task::CompareAndSet { key, expected, value } => {
             values::compare_and_set(client, key, expected, value, output).await
         }
-        Task::Scan(scan) => scan::run(client, scan, output).await,
+        Task::Scan(scan) => scan::run(client, scan, invocation.options.timeout, output).await,
         Task::Count(count) => count::run(client, count, output).await,
-        Task::Keys(command) => keys::run(client, command, output).await,
+        Task::Keys(command) => keys::run(client, command, invocation.options.timeout, output).await,
         Task::Txn(transaction) => txn::run(client, transaction, output).await,
         Task::Watch(watch) => watch::run(client, watch, output).await,
         Task::History(task) => history::run(client, task, output).await,
@@ -84,7 +86,7 @@ async fn online(invocation: Invocation, output: &mut Output) -> Result<(), Failu
         Task::Kill { node, at_once } => cluster::kill(client, &node, at_once, output).await,
         Task::Drain { node, undo } => cluster::drain(client, &node, undo, output).await,
         Task::Member(task) => member::run(client, task, output).await,
-        Task::User(task) => access::user(client, task, output).await,
+        Task::User(task) => access::user(client, &invocation.options, task, output).await,
         Task::Role(task) => access::role(client, task, output).await,
         Task::Whoami => access::whoami(client, output).await,
         Task::Import(import) => import::run(client, import, invocation.options.timeout, output).await,

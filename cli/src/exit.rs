@@ -8,7 +8,6 @@ use quorumkv_client::{
     WriteError,
 };
 use quorumkv_secure::PLAIN_REFUSED;
-use quorumkv_values::text::bidi_escaped;
 use serde_json::{Map, Value, json};
 
 use crate::warnings::warn;
@@ -133,6 +132,20 @@ impl Failure {
         self
     }
 
+    /// For a command that fails after some of its writes. It gives up a code which promises that nothing has changed.
+    pub(crate) fn after_writes(mut self) -> Self {
+        if let Self::Report(report) = &mut self
+            && matches!(
+                report.code,
+                Code::PreconditionFailed | Code::Unreachable | Code::NoQuorum | Code::Limit
+            )
+        {
+            report.details.insert("cause".to_owned(), report.code.name().into());
+            report.code = Code::Other;
+        }
+        self
+    }
+
     /// Puts the context before the message.
     pub(crate) fn context(mut self, what: &str) -> Self {
         if let Self::Report(report) = &mut self {
@@ -247,7 +260,7 @@ impl Failure {
 impl Report {
     /// Formats one line of text.
     pub(crate) fn line(&self) -> String {
-        format!("kvctl: {}", bidi_escaped(&self.text())).replace(['\n', '\r'], " ")
+        format!("kvctl: {}", crate::output::one_line(&self.text()))
     }
 
     fn text(&self) -> String {
@@ -267,7 +280,7 @@ impl Report {
             error.insert("advice".to_owned(), advice.as_ref().into());
         }
         error.extend(self.details.clone());
-        json!({ "error": error }).to_string()
+        crate::output::to_json(&json!({ "error": error }))
     }
 }
 

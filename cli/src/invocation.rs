@@ -236,7 +236,9 @@ fn deletion(
         None => Selection::Keys(keys.into_iter().map(key_of).collect::<Result<_, _>>()?),
     };
     Ok(match selection {
-        Selection::Keys(mut keys) if keys.len() == 1 && !dry_run => Task::Delete { key: keys.remove(0) },
+        Selection::Keys(mut keys) if keys.len() == 1 && !dry_run && !atomic => {
+            Task::Delete { key: keys.remove(0) }
+        }
         selection => Task::DeleteAll { selection, dry_run, atomic },
     })
 }

@@ -86,7 +86,7 @@ pub use client::builder::ClientBuilder;
 pub use client::export::Export;
 pub use client::keys::Count;
 pub use client::leases::Revoked;
-pub use client::range::{RangePages, RangeQuery, RangeResponse};
+pub use client::range::{RangePages, RangeQuery, RangeResponse, SnapshotKeeper};
 pub use client::request::RequestError;
 pub use client::session::{LeaseLost, Session};
 pub use client::snapshot::{Snapshot, SnapshotError};

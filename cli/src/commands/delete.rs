@@ -78,6 +78,7 @@ pub(crate) async fn run(
         if found == 0 && failure.code() == Some(Code::NotPermitted) {
             return Err(failure);
         }
+        let failure = if found > 0 && !dry_run { failure.after_writes() } else { failure };
         let done = if dry_run {
             "nothing was deleted".to_owned()
         } else {

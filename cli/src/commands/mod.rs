@@ -17,6 +17,7 @@ pub(crate) mod import;
 mod items;
 pub(crate) mod keys;
 pub(crate) mod lease;
+pub(crate) mod listing;
 pub(crate) mod lock;
 pub(crate) mod member;
 mod pipeline;

@@ -90,7 +90,10 @@ const fn is_transient(code: Option<ErrorCode>) -> bool {
 
 /// Puts a record, with retries until it is confirmed or `timeout` expires.
 pub(crate) async fn put(client: &Client, record: Record, timeout: Duration) -> Result<(), Failure> {
-    let Record { key, value, lease, .. } = record;
+    let Record { key, value, mut lease, ttl_ms, .. } = record;
+    if let Some(ttl) = ttl_ms.map(Duration::from_millis) {
+        lease = Some(request(client, timeout, |client| async move { client.grant(ttl).await }).await?);
+    }
     let Some(lease) = lease else {
         return Ok(write(client, Write::Put { key, value }, timeout).await.map(drop)?);
     };

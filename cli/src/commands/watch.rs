@@ -22,7 +22,7 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   kvctl watch greeting
   kvctl watch --prefix services/ --after 42 --json
-  kvctl watch config -- sh -c 'cat >app.toml && systemctl reload app'
+  kvctl watch config -- sh -c '[ $KVCTL_EVENT = delete ] || { cat >app.toml && systemctl reload app; }'
 
 The command gets the value on stdin, and KVCTL_EVENT (put or delete), KVCTL_KEY, KVCTL_VERSION and
 KVCTL_VALUE in its environment. If it fails, the watch ends.";

@@ -85,3 +85,14 @@ fn restrict(file: &File, allowed: u32) -> io::Result<()> {
         changed => changed,
     }
 }
+
+/// Whether kvctl was started without stdout. The runtime then opens the null device for reading and writing in its
+/// place, whereas a shell's redirection only writes.
+pub(crate) fn is_stdout_closed() -> bool {
+    use rustix::fs::{OFlags, fcntl_getfl, fstat, stat};
+    let stdout = io::stdout();
+    let is_null = |out: rustix::fs::Stat| {
+        stat("/dev/null").is_ok_and(|null| (null.st_dev, null.st_ino) == (out.st_dev, out.st_ino))
+    };
+    fstat(&stdout).is_ok_and(is_null) && fcntl_getfl(&stdout).is_ok_and(|flags| flags.contains(OFlags::RDWR))
+}

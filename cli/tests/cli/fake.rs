@@ -21,9 +21,10 @@ use quorumkv_protocol::extension::{
 use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
 use quorumkv_protocol::history::{ClusterSettings, HistoryStatus};
+use quorumkv_protocol::lease::{LeaseAnswer, LeaseStatus};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_protocol::range::{KeyValue, RangePage, RangeRequest, RangeResult};
+use quorumkv_protocol::range::{KeyValue, Projection, RangePage, RangeRequest, RangeResult};
 use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, LeaseId, NodeId, Version};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(7);
@@ -223,6 +224,10 @@ impl State {
                 at,
                 bytes: 0,
             }),
+            ExtensionRequest::Lease(_) => {
+                let lease = LeaseStatus { id: LeaseId::new(1), ttl_ms: 60_000, remaining_ms: 1 };
+                ExtensionResponse::Lease(LeaseAnswer { leases: vec![lease], more: false })
+            }
             ExtensionRequest::Whoami => {
                 ExtensionResponse::Whoami(Whoami::unnamed(Proof::Anonymous, &Rights::anonymous()))
             }
@@ -254,11 +259,16 @@ impl State {
             .into()
     }
 
-    /// Serves a range as a scan, which a script may answer. Keys below `leased/` have a lease.
+    /// Serves a range as a scan, which a script may answer if it has values. Keys below `leased/` have a lease.
     fn range(&mut self, RangeRequest { span, options, .. }: RangeRequest) -> AnyResponse {
         let after = self.store.range::<Bytes, _>(..span.start()).next_back().map(|(key, _)| key.clone());
         let (prefix, consistency) = (Bytes::new(), Consistency::Quorum);
-        let response = self.answer(Request::Scan { prefix, after, limit: options.limit, consistency });
+        let response = if options.projection == Projection::Keys {
+            let at = Version::new(self.version);
+            Response::Scanned(scan(&self.store, at, &prefix, after.as_ref(), options.limit as usize))
+        } else {
+            self.answer(Request::Scan { prefix, after, limit: options.limit, consistency })
+        };
         let Response::Scanned(Scanned { items, more, at }) = response else { return response.into() };
         let more = more && items.iter().all(|item| span.contains(&item.key));
         let item = |Item { key, value }| KeyValue {

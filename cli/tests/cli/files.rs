@@ -95,6 +95,7 @@ fn a_second_run_with_the_same_file_or_checkpoint_is_refused() {
     for arguments in [&["import", path(&input), "--checkpoint"][..], WRITERS[0], WRITERS[1]] {
         let arguments = [arguments, &[path(&file)]].concat();
         let (node, paused, release) = pausing();
+        node.hold("k", "v");
         let mut first = command(&arguments);
         let mut first = first.args(["-e", &node.address]).stdout(Stdio::piped()).spawn().unwrap();
         paused.recv().unwrap();

@@ -143,10 +143,11 @@ fn what_an_import_drops_is_named_once() {
 }
 
 #[test]
-fn an_export_says_that_it_has_no_leases() {
+fn an_export_has_the_ttls_of_leases() {
     let node = FakeNode::start();
     ["leased/a", "leased/b", "plain"].into_iter().for_each(|key| node.hold(key, ""));
-    assert!(kvctl_at(&[&node], &["export"]).stderr.contains("leased/a is the first key with a lease"));
+    let ran = kvctl_at(&[&node], &["export", "leased/a"]);
+    assert_eq!(ran.all(), "exit 0\n{\"key\":\"leased/a\",\"value\":\"\",\"ttl_ms\":60000}\n");
     let ran = kvctl_at(&[&node], &["export", "p", "--after", "a"]);
     assert_eq!(ran.all(), "exit 0\n{\"key\":\"plain\",\"value\":\"\"}\n");
 }

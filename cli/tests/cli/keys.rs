@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use quorumkv_protocol::client::{Request, Response};
-use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS};
+use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS, VERSIONS};
 
 use crate::fake::FakeNode;
 use crate::run::{kvctl, kvctl_at, unused_address};
@@ -35,9 +35,6 @@ fn nodes_of_every_version_give_the_same_responses() {
             "count",
             "count none -o json",
             "count user/ -o json",
-            "scan a --keys-only -o json",
-            "scan a --keys-only -o table",
-            "scan user/ --keys-only --after user/0998 --limit 2 -o raw",
             "del --prefix user/ --dry-run",
             "del ab user/ --dry-run",
             "del --prefix user/1",
@@ -57,16 +54,6 @@ fn nodes_of_every_version_give_the_same_responses() {
             exit 0
             {"count":"2500","version":"2544"}
             exit 0
-            {"key":"ab","version":"43"}
-            {"key_base64":"Yf8=","version":"42"}
-            exit 0
-            KEY    VERSION
-            ab          43
-            a\xff       42
-            exit 0
-            user/0999
-            user/1000
-            exit 0
             2500
             exit 3
             1
@@ -77,11 +64,33 @@ fn nodes_of_every_version_give_the_same_responses() {
             1500
         "#]]
         .assert_eq(&transcript);
-        assert_eq!(
-            kvctl_at(&[&node], &["scan", "user/", "--keys-only"]).text().lines().count(),
-            USERS - 1_000
-        );
     }
+}
+
+#[test]
+fn a_scan_lists_keys_without_their_values() {
+    let node = node(VERSIONS.highest);
+    let run = |line: &str| kvctl_at(&[&node], &line.split(' ').collect::<Vec<_>>());
+    let transcript = [
+        "scan a --keys-only -o json",
+        "scan a --keys-only -o table",
+        "scan user/ --keys-only --after user/0998 --limit 2 -o raw",
+    ];
+    expect![[r#"
+        exit 0
+        {"key":"ab","version":"43"}
+        {"key_base64":"Yf8=","version":"42"}
+        exit 0
+        KEY    VERSION
+        ab          43
+        a\xff       42
+        exit 0
+        user/0999
+        user/1000
+    "#]]
+    .assert_eq(&transcript.map(|line| run(line).all()).concat());
+    assert_eq!(run("scan user/ --keys-only").text().lines().count(), USERS);
+    assert_eq!(run("scan user/").code, 1, "this node serves no values");
 }
 
 #[test]

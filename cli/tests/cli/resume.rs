@@ -27,23 +27,25 @@ fn written_by(node: &FakeNode, writer: &[&str], folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_resumed_run_writes_again_what_was_deleted_or_changed() {
+fn a_resumed_run_writes_again_what_was_deleted_and_keeps_newer_values() {
     let (node, folder) = (filled(700), tempfile::tempdir().unwrap());
     for (writer, reader) in [(&["backup"][..], "restore"), (&["export", "--file"], "import")] {
         let file = written_by(&node, writer, folder.path());
         let other = intercepting("k/00600", failed(ErrorCode::TooLarge, "no"));
-        assert_eq!(kvctl_at(&[&other], &[reader, path(&file)]).code, 9);
+        assert_eq!(kvctl_at(&[&other], &[reader, path(&file)]).code, 1);
         assert_eq!(kvctl_at(&[&other], &["del", "--prefix", "k/0001"]).code, 0);
         other.hold("k/00300", "changed");
         let ran = kvctl_at(&[&other], &[reader, path(&file)]);
-        assert!(ran.code == 0 && ran.stderr.contains("11 keys of the first"), "{}", ran.all());
+        assert!(ran.code == 0 && ran.stderr.contains("10 keys of the first"), "{}", ran.all());
         assert!(ran.stderr.contains(&format!("where an earlier {reader}")), "{}", ran.all());
-        assert_eq!(other.content(), node.content());
+        let mut expected = node.content();
+        expected.iter_mut().find(|(key, _)| key == "k/00300").unwrap().1 = "changed".into();
+        assert_eq!(other.content(), expected);
     }
 }
 
 #[test]
-fn a_resumed_import_compares_the_last_line_of_each_key_and_writes_nothing_of_another_input() {
+fn a_resumed_import_writes_the_last_line_of_each_key_and_writes_nothing_of_another_input() {
     let (node, folder) = (FakeNode::start(), tempfile::tempdir().unwrap());
     let file = folder.path().join("in");
     let import = |text: &str| {
@@ -52,7 +54,7 @@ fn a_resumed_import_compares_the_last_line_of_each_key_and_writes_nothing_of_ano
     };
     let rows = "key,value\na,1\nb,1\na,2\nb,2\nc,1\n";
     assert_eq!(import(&format!("{rows}malformed\n")).code, 1);
-    node.hold("b", "1");
+    assert_eq!(kvctl_at(&[&node], &["del", "b"]).code, 0);
     let before = node.content();
     assert!(import(&rows.replace('2', "3")).stderr.contains("belongs to another input"));
     assert_eq!(node.content(), before);
@@ -73,7 +75,7 @@ fn a_restore_fails_if_the_cluster_exits_with_fewer_or_more_keys() {
     assert!(ran.code == 1 && ran.stderr.contains("has 10 keys: another client has deleted"), "{}", ran.all());
 
     let shared = intercepting("k/00003", failed(ErrorCode::TooLarge, "no"));
-    assert_eq!(restore(&shared).code, 9);
+    assert_eq!(restore(&shared).code, 1);
     shared.hold("session", "of an application");
     let ran = restore(&shared);
     assert!(

@@ -136,7 +136,7 @@ fn an_outcome_that_stays_unknown_ends_an_import_with_7_and_the_command_that_cont
     let folder = tempfile::tempdir().unwrap();
     let input = folder.path().join("in put.jsonl");
     std::fs::write(&input, lines(600)).unwrap();
-    for (code, exit) in [(ErrorCode::OutcomeUnknown, 7), (ErrorCode::NoQuorum, 6), (ErrorCode::DiskFull, 9)] {
+    for (code, exit) in [(ErrorCode::OutcomeUnknown, 7), (ErrorCode::NoQuorum, 1), (ErrorCode::DiskFull, 1)] {
         let node = failing(code, usize::MAX);
         let ran = kvctl_at(&[&node], &["import", path(&input), "--timeout", "4s"]);
         assert_eq!(ran.code, exit, "{}", ran.stderr);

@@ -1,10 +1,10 @@
 //! Reads a span of keys at one version, in pages.
 
-use quorumkv_protocol::Version;
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::range::{
     KeyValue, Order, Projection, RangeOptions, RangePage, RangeRequest, ReadPoint, Span,
 };
+use quorumkv_protocol::{Rejection, Version};
 
 use crate::client::Client;
 use crate::client::keys::{Count, MAX_RESTARTS, is_snapshot_lost};
@@ -131,6 +131,21 @@ impl RangeQuery {
     }
 }
 
+/// Keeps a node from dropping the snapshot of [`RangePages`] while their reader is busy.
+#[derive(Debug)]
+pub struct SnapshotKeeper {
+    client: Client,
+    holder: Endpoint,
+    request: RangeRequest,
+}
+
+impl SnapshotKeeper {
+    /// Uses the snapshot, so that it lasts for another minute. A failure shows at the next page.
+    pub async fn touch(&self) {
+        let _ = self.client.request_at(&self.holder, ExtensionRequest::Range(self.request.clone())).await;
+    }
+}
+
 fn is_holder_lost(error: &RequestError) -> bool {
     match error {
         RequestError::SnapshotGone(_) => true,
@@ -158,6 +173,23 @@ impl RangePages {
     /// Cancel safe: if this future is dropped, the next call returns the same page.
     pub async fn next(&mut self) -> Option<Result<RangeResponse, RequestError>> {
         if self.finished { None } else { Some(self.page().await) }
+    }
+
+    /// Whether this error of [`next`](Self::next) means that the version of the earlier pages cannot be read any more.
+    #[must_use]
+    pub fn is_version_lost(&self, error: &RequestError) -> bool {
+        let is_compacted =
+            matches!(error.rejection(), Some(Rejection::Compacted { .. } | Rejection::HistoryOff));
+        (self.holder.is_some() && is_holder_lost(error)) || (self.counted > 0 && is_compacted)
+    }
+
+    /// A handle that keeps the snapshot of the remaining pages; `None` if they need none.
+    #[must_use]
+    pub fn keeper(&self) -> Option<SnapshotKeeper> {
+        let holder = self.holder.clone().filter(|_| !self.finished)?;
+        let options = RangeOptions { limit: 1, projection: Projection::Keys, ..self.rest.options };
+        let request = RangeRequest { options, continues: true, ..self.request() };
+        Some(SnapshotKeeper { client: self.rest.client.clone(), holder, request })
     }
 
     async fn page(&mut self) -> Result<RangeResponse, RequestError> {

@@ -2,11 +2,12 @@
 
 use axum::http::StatusCode;
 use quorumkv_keys::store::{Store, StoreError, StoreResult};
-use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
+use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::range::{RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::Transaction;
-use quorumkv_protocol::{Certainty, Version};
+use quorumkv_protocol::{Certainty, LeaseId, Version};
 
 use super::client::{ConsoleClient, unexpected};
 use super::page::{Outcome, Page, sentence};
@@ -30,14 +31,33 @@ impl Store for ConsoleClient {
     }
 
     async fn commit(&self, transaction: Transaction) -> StoreResult<Option<Version>, Self> {
+        let result = self.execute(Command::Transaction(transaction)).await?;
+        Ok(result.path.held(0).then_some(result.version))
+    }
+
+    async fn ttl(&self, lease: LeaseId) -> StoreResult<Option<u64>, Self> {
+        let asked = self.ask(ExtensionRequest::Lease(LeaseQuery::List { from: lease, limit: 1 })).await;
+        let ExtensionResponse::Lease(answer) = asked.map_err(StoreError::Failed)? else {
+            return Err(StoreError::Failed(unexpected()));
+        };
+        Ok(answer.leases.first().filter(|status| status.id == lease).map(|status| status.ttl_ms))
+    }
+
+    async fn grant(&self, ttl_ms: u64) -> StoreResult<LeaseId, Self> {
+        // etcd's clients take only positive ids.
+        let lease = LeaseId::new(rand::random_range(1..1 << 63));
+        self.execute(Command::Grant { lease, ttl_ms }).await.map(|_| lease)
+    }
+}
+
+impl ConsoleClient {
+    async fn execute(&self, command: Command) -> StoreResult<CommandResult, Self> {
         self.require_writable().map_err(StoreError::Failed)?;
-        let (sequences, command) = (&self.console.sequences, Command::Transaction(transaction));
+        let sequences = &self.console.sequences;
         let (ticket, since) = (sequences.begin(), self.node().freshness.committed());
         let request = CommandRequest { request: ticket.id(), floor: sequences.floor(), since, command };
         match self.call(ExtensionRequest::Command(request)).await {
-            Ok(AnyResponse::Extension(ExtensionResponse::Executed(result))) => {
-                Ok(result.path.held(0).then_some(result.version))
-            }
+            Ok(AnyResponse::Extension(ExtensionResponse::Executed(result))) => Ok(result),
             Ok(AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. })) => {
                 Err(StoreError::Rejected(reason))
             }

@@ -294,18 +294,23 @@ addEventListener("submit", async (event) => {
     }
 });
 
-// A file picker with `data-max-bytes` fills the text area of its form. `data-limits` explains a refusal.
+// A file picker with `data-max-bytes` fills the text area of its form. `data-limits` explains a refusal. A text
+// area has only one kind of line break, so the field `breaks` gets a letter for each of the file's.
 addEventListener("change", async ({ target }) => {
     if (!(target instanceof HTMLInputElement && target.dataset.maxBytes)) return;
     const [file, field] = [target.files?.[0], target.form?.querySelector("textarea")];
     if (!file || !field) return;
     let problem = `This file is too large. ${target.dataset.limits}`;
+    const breaks = target.form?.querySelector("[name=breaks]");
     field.value = "";
     if (file.size <= Number(target.dataset.maxBytes)) {
         try {
             const bytes = new Uint8Array(await file.arrayBuffer());
             const encoding = bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8";
-            field.value = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+            const text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+            const letters = (text.match(/\r\n|\r|\n/g) ?? []).map((it) => (it === "\n" ? "n" : it === "\r" ? "r" : "c"));
+            field.value = text;
+            breaks?.setAttribute("value", letters.join(""));
             problem = "";
         } catch {
             problem = "This file is not text in UTF-8 or UTF-16.";
@@ -314,6 +319,11 @@ addEventListener("change", async ({ target }) => {
     target.setCustomValidity(problem);
     target.reportValidity();
     field.addEventListener("input", () => target.setCustomValidity(""), { once: true });
+});
+
+// Once the text is edited, its lines are no longer those of the file.
+addEventListener("input", ({ target }) => {
+    if (target instanceof HTMLTextAreaElement) target.form?.querySelector("[name=breaks]")?.setAttribute("value", "");
 });
 
 // A confirmation carries the input of its preview, so it is void once another form is changed.

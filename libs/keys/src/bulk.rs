@@ -1,10 +1,14 @@
 //! Copies, renames, deletes and imports keys. A [`Batch`] is read first, and then committed by one transaction, which
 //! tests that nothing has changed in between.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorumkv_protocol::range::{KeyValue, Projection, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transaction};
-use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_protocol::{LeaseId, Limit, Version};
 use quorumkv_records::text::shortened;
 use thiserror::Error;
 
@@ -29,9 +33,9 @@ const MAX_EXAMPLES: usize = 20;
 /// What happens to the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// They are written under new names, with their leases.
+    /// They are written under new names. The copy of a leased key gets a lease of its own, with the same TTL.
     Copy,
-    /// They are copied and deleted.
+    /// They are written under new names, with their leases, and deleted.
     Rename,
     /// They are deleted.
     Delete,
@@ -80,6 +84,11 @@ pub enum InvalidJob {
     /// The user probably expects the key to keep its name, as a file would.
     #[error("the destination ends with /, like a folder: give the whole new name, such as {}", shortened(.0, 200))]
     Folder(Bytes),
+    /// The names would lose their separator, or get a second one.
+    #[error(
+        "only one of the prefixes ends with {0}, which would mangle the names: end both with it, or neither"
+    )]
+    Separator(char),
 }
 
 /// An action on a key, or on all keys with a prefix.
@@ -89,6 +98,20 @@ pub struct Job {
     source: Bytes,
     destination: Bytes,
     is_prefix: bool,
+    /// Sources with a later version are left alone.
+    confirmed: Option<Version>,
+}
+
+/// How long a key that is written lives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Life {
+    /// Until it is deleted.
+    #[default]
+    Permanent,
+    /// As long as this lease.
+    Lease(LeaseId),
+    /// This many milliseconds, on a new lease that nobody renews.
+    Ttl(u64),
 }
 
 /// What a batch does with one key.
@@ -100,8 +123,8 @@ pub struct KeyChange {
     pub destination: Option<Bytes>,
     /// Whether the destination exists.
     pub overwrites: bool,
-    /// The lease that the destination gets.
-    pub lease: Option<LeaseId>,
+    /// How long the destination lives.
+    pub life: Life,
     /// The lease that the destination had.
     pub previous_lease: Option<LeaseId>,
 }
@@ -115,10 +138,11 @@ pub struct Batch {
     pub next: Option<Bytes>,
     /// The version that was read.
     pub at: Version,
-    /// The newest version among its sources and destinations.
+    /// The newest version among the keys that it changes.
     pub newest: Version,
     tests: Vec<Test>,
-    steps: Vec<Step>,
+    puts: Vec<(Bytes, Bytes, Life)>,
+    deleted: Option<Span>,
 }
 
 /// The totals of several batches.
@@ -132,6 +156,8 @@ pub struct Summary {
     pub overwritten: u64,
     /// The number of destinations that get a lease that they did not have.
     pub leases_attached: u64,
+    /// The number of destinations that get a new lease.
+    pub leases_granted: u64,
     /// The number of destinations that had a lease, and get none.
     pub leases_detached: u64,
     /// The first changes.
@@ -159,41 +185,95 @@ impl Job {
         } else if writes && !is_prefix && destination.ends_with(b"/") && !source.ends_with(b"/") {
             let name = source.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
             Err(InvalidJob::Folder([&destination[..], name].concat().into()))
+        } else if writes
+            && is_prefix
+            && let Some(separator) = lone_separator(&source, &destination)
+        {
+            Err(InvalidJob::Separator(separator))
         } else {
-            Ok(Self { action, source, destination, is_prefix })
+            Ok(Self { action, source, destination, is_prefix, confirmed: None })
         }
+    }
+
+    /// The job as it was confirmed at this version. It neither deletes nor renames a key that was written later, so
+    /// it can be repeated without harm.
+    #[must_use]
+    pub fn confirmed_at(self, version: Version) -> Self {
+        Self { confirmed: (self.action != Action::Copy).then_some(version), ..self }
+    }
+
+    /// The keys that it reads, from the key `from` on.
+    pub fn span(&self, from: &Bytes) -> Span {
+        if self.is_prefix { rest_of(&self.source, from) } else { Span::Key(self.source.clone()) }
     }
 
     /// Reads the batch that begins at the key `from`, which is empty for the first. It changes nothing.
     pub async fn batch<S: Store>(&self, store: &S, from: &Bytes) -> StoreResult<Batch, S> {
-        let span = if self.is_prefix { rest_of(&self.source, from) } else { Span::Key(self.source.clone()) };
         let projection = if self.action == Action::Delete { Projection::Keys } else { Projection::Values };
         let (at, page) =
-            page(store, span.clone(), self.action.max_keys(), projection, ReadPoint::Quorum).await?;
-        let items = &page.items[..self.fitting(&page.items)];
-        let last = items.last().filter(|_| page.more || items.len() < page.items.len());
-        let next = last.map(|last| Bytes::from([&last.key[..], &[0]].concat()));
-        let span = next.clone().map_or_else(|| span.clone(), |next| Span::range(span.start().clone(), next));
+            page(store, self.span(from), self.action.max_keys(), projection, ReadPoint::Quorum).await?;
+        self.batch_of(store, from, at, &page.items, page.more).await
+    }
+
+    /// The batch for the first of these keys, which are those from `from` on at the version `at`.
+    pub async fn batch_of<S: Store>(
+        &self,
+        store: &S,
+        from: &Bytes,
+        at: Version,
+        page: &[KeyValue],
+        has_more: bool,
+    ) -> StoreResult<Batch, S> {
+        let is_later = |item: &&KeyValue| self.confirmed.is_some_and(|confirmed| item.version > confirmed);
+        let (later, rest) = page.split_at(page.iter().take_while(is_later).count());
+        let items = &rest[..self.fitting(rest).min(rest.iter().take_while(|item| !is_later(item)).count())];
+        let after = |item: &KeyValue| Bytes::from([&item.key[..], &[0]].concat());
+        let next = items.last().or(later.last()).filter(|_| has_more || items.len() < rest.len()).map(after);
         let mut batch = Batch::default();
         if self.action == Action::Delete {
             batch.changes = vec![KeyChange::default(); items.len()];
         } else if !items.is_empty() {
-            let puts =
-                items.iter().map(|item| (self.destination_of(&item.key), item.value.clone(), item.lease));
-            batch = Batch::of_puts(store, puts.collect()).await?;
-            // The test of the span below does not notice a key that was deleted.
-            batch.tests.extend(items.iter().map(|item| has_version(&item.key, item.version)));
+            batch = Batch::of_puts(store, self.puts(store, items).await?).await?;
         }
         for (change, item) in batch.changes.iter_mut().zip(items) {
-            (change.source, batch.newest) = (Some(item.key.clone()), batch.newest.max(item.version));
+            change.source = Some(item.key.clone());
         }
-        batch.tests.push(Test {
-            span: span.clone(),
-            comparison: Comparison::Less,
-            operand: Operand::Version(at.next()),
-        });
-        batch.steps.extend((self.action != Action::Copy).then_some(Step::Delete { span }));
+        // A copy is one of the version that was read, whatever has happened to its source since.
+        if self.action != Action::Copy && !items.is_empty() {
+            let span = self.span(&later.last().map_or_else(|| from.clone(), after));
+            let span =
+                next.clone().map_or_else(|| span.clone(), |next| Span::range(span.start().clone(), next));
+            // The test of the span does not notice a key that was deleted.
+            let renamed = items.iter().filter(|_| self.action == Action::Rename);
+            batch.tests.extend(renamed.map(|item| has_version(&item.key, item.version)));
+            let operand = Operand::Version(at.next());
+            batch.tests.push(Test { span: span.clone(), comparison: Comparison::Less, operand });
+            batch.newest = items.iter().map(|item| item.version).fold(batch.newest, Version::max);
+            batch.deleted = Some(span);
+        }
         Ok(Batch { next, at, ..batch })
+    }
+
+    async fn puts<S: Store>(
+        &self,
+        store: &S,
+        items: &[KeyValue],
+    ) -> StoreResult<Vec<(Bytes, Bytes, Life)>, S> {
+        let mut lives = BTreeMap::new();
+        for lease in items.iter().filter_map(|item| item.lease) {
+            if let Entry::Vacant(entry) = lives.entry(lease) {
+                entry.insert(match self.action {
+                    // On the source's lease, a copy that its holder may not write would end the renewals.
+                    Action::Copy => Life::Ttl(store.ttl(lease).await?.unwrap_or(Limit::MinTtl.value())),
+                    Action::Rename | Action::Delete => Life::Lease(lease),
+                });
+            }
+        }
+        let life = |item: &KeyValue| item.lease.map_or(Life::Permanent, |lease| lives[&lease]);
+        Ok(items
+            .iter()
+            .map(|item| (self.destination_of(&item.key), item.value.clone(), life(item)))
+            .collect())
     }
 
     fn destination_of(&self, key: &[u8]) -> Bytes {
@@ -213,15 +293,31 @@ impl Job {
     }
 }
 
+/// The usual separator with which only one of two prefixes ends, if the other ends with none.
+fn lone_separator(one: &[u8], other: &[u8]) -> Option<char> {
+    match [one, other].map(|prefix| prefix.last().copied().filter(u8::is_ascii_punctuation)) {
+        [Some(end @ (b'/' | b':')), None] | [None, Some(end @ (b'/' | b':'))] => Some(end.into()),
+        _ => None,
+    }
+}
+
 impl KeyChange {
+    /// The existing lease that the destination gets.
+    pub const fn lease(&self) -> Option<LeaseId> {
+        if let Life::Lease(lease) = self.life { Some(lease) } else { None }
+    }
+
     /// How the lease of the destination changes, if it does.
     pub fn lease_note(&self) -> Option<String> {
-        match (self.previous_lease, self.lease) {
-            (None, Some(new)) => Some(format!("expires with lease {new}")),
-            (Some(old), Some(new)) if old != new => {
+        match (self.previous_lease, self.life) {
+            (_, Life::Ttl(ms)) => {
+                Some(format!("expires after {}", humantime::format_duration(Duration::from_millis(ms))))
+            }
+            (None, Life::Lease(new)) => Some(format!("expires with lease {new}")),
+            (Some(old), Life::Lease(new)) if old != new => {
                 Some(format!("expires with lease {new} instead of {old}"))
             }
-            (Some(old), None) => Some(format!("loses lease {old}")),
+            (Some(old), Life::Permanent) => Some(format!("loses lease {old}")),
             _ => None,
         }
     }
@@ -229,28 +325,24 @@ impl KeyChange {
 
 impl Batch {
     /// Reads the destinations of these puts: distinct keys, with their values and leases.
-    pub async fn of_puts<S: Store>(
-        store: &S,
-        puts: Vec<(Bytes, Bytes, Option<LeaseId>)>,
-    ) -> StoreResult<Self, S> {
+    pub async fn of_puts<S: Store>(store: &S, puts: Vec<(Bytes, Bytes, Life)>) -> StoreResult<Self, S> {
         let steps = puts.iter().map(|(key, ..)| get(Span::Key(key.clone()), 1, Projection::Keys)).collect();
         let (at, reads) = store.query(Transaction { steps }, ReadPoint::Quorum).await?;
         assert_eq!(reads.len(), puts.len(), "a store answers each get");
         let mut batch = Self { at, ..Self::default() };
-        for ((key, value, lease), read) in puts.into_iter().zip(reads) {
+        for ((key, _, life), read) in puts.iter().zip(reads) {
             let version = read.items.first().map_or(Version::ZERO, |item| item.version);
             batch.newest = batch.newest.max(version);
-            batch.tests.push(has_version(&key, version));
+            batch.tests.push(has_version(key, version));
             batch.changes.push(KeyChange {
                 source: None,
                 destination: Some(key.clone()),
                 overwrites: version != Version::ZERO,
-                lease,
+                life: *life,
                 previous_lease: read.items.first().and_then(|item| item.lease),
             });
-            batch.steps.push(Step::Put { key, value, lease });
         }
-        Ok(batch)
+        Ok(Self { puts, ..batch })
     }
 
     /// Fails if it would overwrite a key, and must not.
@@ -261,19 +353,37 @@ impl Batch {
             .map_or(Ok(()), |key| Err(Conflict::Exists(key)))
     }
 
-    /// The keys that it puts or deletes.
-    pub fn written(&self) -> impl Iterator<Item = Span> {
-        self.steps.iter().filter_map(|step| match step {
-            Step::Put { key, .. } => Some(Span::Key(key.clone())),
-            Step::Delete { span } => Some(span.clone()),
-            _ => None,
-        })
+    /// Fails if it would give a lease another key. That is safe only where everybody may write every key.
+    pub fn check_leases(&self) -> Result<(), Conflict> {
+        let leased = self.changes.iter().find(|change| change.lease().is_some());
+        leased.and_then(|change| change.source.clone()).map_or(Ok(()), |key| Err(Conflict::Leased(key)))
     }
 
-    /// Makes all its changes, or none.
+    /// The keys that it puts or deletes.
+    pub fn written(&self) -> impl Iterator<Item = Span> {
+        self.puts.iter().map(|(key, ..)| Span::Key(key.clone())).chain(self.deleted.clone())
+    }
+
+    /// Makes all its changes, or none. The leases of a failed attempt have no keys, and expire.
     pub async fn commit<S: Store>(&self, store: &S, may_overwrite: bool) -> StoreResult<Version, S> {
         self.check(may_overwrite).map_err(StoreError::Conflict)?;
-        commit_if(store, self.tests.clone(), self.steps.clone()).await
+        if self.changes.is_empty() {
+            return Ok(self.at);
+        }
+        let (mut granted, mut steps) = (BTreeMap::new(), Vec::new());
+        for (key, value, life) in self.puts.iter().cloned() {
+            let lease = match life {
+                Life::Permanent => None,
+                Life::Lease(lease) => Some(lease),
+                Life::Ttl(ms) => Some(match granted.entry(ms) {
+                    Entry::Occupied(entry) => *entry.get(),
+                    Entry::Vacant(entry) => *entry.insert(store.grant(ms).await?),
+                }),
+            };
+            steps.push(Step::Put { key, value, lease });
+        }
+        steps.extend(self.deleted.clone().map(|span| Step::Delete { span }));
+        commit_if(store, self.tests.clone(), steps).await
     }
 }
 
@@ -289,6 +399,10 @@ impl Summary {
     pub fn lease_notes(&self) -> impl Iterator<Item = String> {
         [
             (self.leases_attached, "will expire with the source's lease"),
+            (
+                self.leases_granted,
+                "will expire after the TTL of the source's lease, whose renewals do not count",
+            ),
             (self.leases_detached, "will no longer have a lease, and so not expire"),
         ]
         .into_iter()
@@ -301,9 +415,12 @@ impl Summary {
         self.batches += u64::from(!batch.changes.is_empty());
         self.keys += batch.changes.len() as u64;
         self.overwritten += batch.changes.iter().filter(|change| change.overwrites).count() as u64;
-        for change in batch.changes.iter().filter(|change| change.lease != change.previous_lease) {
-            self.leases_attached += u64::from(change.lease.is_some());
-            self.leases_detached += u64::from(change.lease.is_none());
+        for change in &batch.changes {
+            match change.life {
+                Life::Permanent => self.leases_detached += u64::from(change.previous_lease.is_some()),
+                Life::Lease(lease) => self.leases_attached += u64::from(change.previous_lease != Some(lease)),
+                Life::Ttl(_) => self.leases_granted += 1,
+            }
         }
         for change in batch.changes.iter().take(MAX_EXAMPLES - self.examples.len()) {
             // The key would keep its whole response in memory.

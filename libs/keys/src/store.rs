@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorumkv_protocol::range::{Order, Projection, RangeOptions, RangeResult, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transaction};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{LeaseId, Rejection, Version};
 use quorumkv_records::text::shortened;
 use thiserror::Error;
 
@@ -24,6 +24,12 @@ pub trait Store: Sync {
         &self,
         transaction: Transaction,
     ) -> impl Future<Output = StoreResult<Option<Version>, Self>> + Send;
+
+    /// The TTL of a lease in milliseconds, unless it has ended.
+    fn ttl(&self, lease: LeaseId) -> impl Future<Output = StoreResult<Option<u64>, Self>> + Send;
+
+    /// Grants a lease.
+    fn grant(&self, ttl_ms: u64) -> impl Future<Output = StoreResult<LeaseId, Self>> + Send;
 }
 
 /// The result of an operation on the store `S`.
@@ -46,6 +52,12 @@ pub enum Conflict {
     /// It would overwrite this key.
     #[error("the key {} exists already", shortened(.0, 200))]
     Exists(Bytes),
+    /// A lease is renewed only by a user who may write all its keys, so a key outside of its holder's rights ends it.
+    #[error(
+        "the key {} has a lease, whose holder loses all its keys unless it may write the new name too",
+        shortened(.0, 200)
+    )]
+    Leased(Bytes),
     /// A key has changed since it was read.
     #[error("another client has made a change meanwhile")]
     Changed,

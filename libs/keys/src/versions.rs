@@ -44,6 +44,23 @@ pub async fn replace<S: Store>(
     commit_if(store, vec![has_version(key, expected)], vec![step]).await
 }
 
+/// Gives a key the value and the lease of an `old` version, if it has the `expected` one. Also returns whether that
+/// lease has ended; the key then keeps its own, if it has one.
+pub async fn put_back<S: Store>(
+    store: &S,
+    old: KeyValue,
+    expected: Version,
+) -> StoreResult<(Version, bool), S> {
+    let KeyValue { key, value, lease, .. } = old;
+    let put = Step::Put { key: key.clone(), value: value.clone(), lease };
+    match commit_if(store, vec![has_version(&key, expected)], vec![put]).await {
+        Err(StoreError::Rejected(Rejection::LeaseNotFound(_))) => {
+            Ok((replace(store, &key, expected, value).await?, true))
+        }
+        written => Ok((written?, false)),
+    }
+}
+
 /// Deletes a key if it has the `expected` version.
 pub async fn remove<S: Store>(store: &S, key: &Bytes, expected: Version) -> StoreResult<Version, S> {
     commit_if(store, vec![has_version(key, expected)], vec![Step::Delete { span: Span::Key(key.clone()) }])

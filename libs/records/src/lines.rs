@@ -120,6 +120,8 @@ struct RecordJson<'a, V> {
     value_base64: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<V>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
 }
 
 /// A record as a line, without its newline.
@@ -127,8 +129,17 @@ pub fn format(key: &[u8], value: &[u8]) -> String {
     format_with(key, value, None::<()>)
 }
 
+/// As [`format()`], with the record's TTL.
+pub fn format_record(record: &Record) -> String {
+    to_json(&RecordJson { ttl_ms: record.ttl_ms, ..record_json(&record.key, &record.value, None::<()>) })
+}
+
 /// As [`format()`], with a `version` member.
 pub(crate) fn format_with(key: &[u8], value: &[u8], version: Option<impl Serialize>) -> String {
+    to_json(&record_json(key, value, version))
+}
+
+fn record_json<'a, V>(key: &'a [u8], value: &'a [u8], version: Option<V>) -> RecordJson<'a, V> {
     let (key, key_base64) = text_or_base64(key);
     // Escapes take up to six times the bytes, which for a longer value could exceed `MAX_RECORD`.
     let (value, value_base64) = if value.len() > MAX_VALUE_BYTES {
@@ -136,13 +147,14 @@ pub(crate) fn format_with(key: &[u8], value: &[u8], version: Option<impl Seriali
     } else {
         text_or_base64(value)
     };
-    to_json(&RecordJson {
+    RecordJson {
         key: key.map(Cow::Borrowed),
         key_base64: key_base64.map(Cow::Owned),
         value: value.map(Cow::Borrowed),
         value_base64: value_base64.map(Cow::Owned),
         version,
-    })
+        ttl_ms: None,
+    }
 }
 
 /// The record in a line; `None` for a blank one.
@@ -179,10 +191,11 @@ pub(crate) fn parse_with<V: DeserializeOwned>(text: &[u8]) -> Result<(Record, Op
     if is_backup_header(text) {
         return Err("this file is a backup: `kvctl restore FILE` checks it, and then writes it".to_owned());
     }
-    let RecordJson { key, key_base64, value, value_base64, version } = match serde_json::from_slice(text) {
-        Ok(record) => record,
-        Err(error) => return Ok((of_consul(text).ok_or_else(|| explain(text, &error))??, None)),
-    };
+    let RecordJson { key, key_base64, value, value_base64, version, ttl_ms } =
+        match serde_json::from_slice(text) {
+            Ok(record) => record,
+            Err(error) => return Ok((of_consul(text).ok_or_else(|| explain(text, &error))??, None)),
+        };
     let part = |name, plain, base64| {
         one_of(name, plain, base64).map_err(|problem| blame_member(text).unwrap_or(problem))
     };
@@ -190,7 +203,7 @@ pub(crate) fn parse_with<V: DeserializeOwned>(text: &[u8]) -> Result<(Record, Op
     if key.is_empty() {
         return Err("the key is empty".to_owned());
     }
-    Ok((Record::new(key, part("value", value, value_base64)?), version))
+    Ok((Record { ttl_ms, ..Record::new(key, part("value", value, value_base64)?) }, version))
 }
 
 fn one_of(name: &str, text: Option<Cow<'_, str>>, base64: Option<Cow<'_, str>>) -> Result<Bytes, String> {
@@ -223,6 +236,16 @@ struct ConsulJson<'a> {
     namespace: Option<String>,
     #[serde(alias = "Partition")]
     partition: Option<String>,
+}
+
+/// Whether a record has Consul's flags, so that its value was decoded.
+pub fn has_flags(text: &[u8]) -> bool {
+    serde_json::from_slice::<ConsulJson<'_>>(text).is_ok()
+}
+
+/// Whether a record has the member `value`.
+pub fn has_literal_value(text: &[u8]) -> bool {
+    serde_json::from_slice::<MembersJson<'_>>(text).is_ok_and(|members| members.value.is_some())
 }
 
 fn of_consul(line: &[u8]) -> Option<Result<Record, String>> {
@@ -375,7 +398,7 @@ mod tests {
             the key is empty
             both key and key_base64 are present
             key_base64 is not base64: Invalid symbol 63, offset 0.
-            unknown field `valeu`, expected one of `key`, `key_base64`, `value`, `value_base64`, `version` (column 30)
+            unknown field `valeu`, expected one of `key`, `key_base64`, `value`, `value_base64`, `version`, `ttl_ms` (column 30)
             value is a number: write it as text, as in {"key": "user/1", "value": "Anna"}
             trailing characters (column 25)"#]]
         .assert_eq(&problems.join("\n"));

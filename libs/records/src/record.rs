@@ -12,6 +12,8 @@ pub struct Record {
     pub value: Bytes,
     /// Its lease. Only a backup has leases.
     pub lease: Option<LeaseId>,
+    /// The TTL of the lease that it had in the cluster of an export. An import gives it a new one.
+    pub ttl_ms: Option<u64>,
     /// What else its source had, which an import does not write.
     pub omitted: Vec<Omission>,
 }
@@ -33,7 +35,7 @@ impl Record {
     /// A key without a lease.
     #[must_use]
     pub const fn new(key: Bytes, value: Bytes) -> Self {
-        Self { key, value, lease: None, omitted: Vec::new() }
+        Self { key, value, lease: None, ttl_ms: None, omitted: Vec::new() }
     }
 
     /// Notes that its source had this property, if `is_present`.

@@ -50,6 +50,11 @@ pub(crate) async fn run(
     timeout: Duration,
     output: &mut Output,
 ) -> Result<(), Failure> {
+    if file == Path::new("-") && crate::files::is_stdout_closed() {
+        return Err(
+            Failure::new(Code::Other, "stdout is closed, so the backup would be lost").advise("name a file")
+        );
+    }
     let Some(keep) = keep else { return write(client, &file, timeout, output).await.map(drop) };
     if file == Path::new("-") {
         return Err(Failure::new(Code::Usage, "--keep needs a directory, not stdout"));

@@ -1,12 +1,13 @@
 //! Resumes an interrupted export from its partial file.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
-use quorumkv_files::{LockedFile, sync_parent};
+use quorumkv_client::Version;
+use quorumkv_files::LockedFile;
 use quorumkv_records::lines::Lines;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -17,16 +18,20 @@ use crate::output::to_json;
 use crate::warnings::warn;
 
 /// The maximum size of an origin file.
-const MAX_ORIGIN_BYTES: u64 = 4096;
+const MAX_ORIGIN_BYTES: u64 = 256 << 10;
 
 /// Identifies the export that a partial file belongs to; stored next to it. Resuming a different export would
 /// mix two clusters or omit keys.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Origin {
     cluster: String,
-    /// Hashes of the prefix and of `--after`.
+    /// A hash of the prefix.
     prefix: u64,
-    after: Option<u64>,
+    /// The key of `--after`.
+    start: Option<Vec<u8>>,
+    /// The version that the records show. With zero, the export starts over.
+    #[serde(default)]
+    pub(super) version: Version,
 }
 
 /// The usable content of a partial file.
@@ -40,28 +45,26 @@ pub(super) struct ResumePoint {
 
 impl Origin {
     pub(super) fn new(cluster: String, prefix: &[u8], after: Option<&[u8]>) -> Self {
-        Self { cluster, prefix: xxh3_64(prefix), after: after.map(xxh3_64) }
+        Self { cluster, prefix: xxh3_64(prefix), start: after.map(Vec::from), version: Version::ZERO }
     }
 
-    pub(super) fn save(&self, partial: &Path) -> Result<(), Failure> {
+    pub(super) fn after(&self) -> Option<Bytes> {
+        self.start.clone().map(Bytes::from)
+    }
+
+    pub(super) fn save(&mut self, partial: &Path, version: Version) -> Result<(), Failure> {
+        self.version = version;
         let path = Self::path(partial);
-        // Durable before any record is, because a partial file without an origin is accepted.
-        let saved = LockedFile::create(&path).and_then(|held| {
-            held.file().write_all(to_json(self).as_bytes())?;
-            held.file().sync_all()?;
-            sync_parent(&path)
-        });
-        saved.map_err(|error| {
+        LockedFile::replace(&path, to_json(self).as_bytes()).map(drop).map_err(|error| {
             Self::remove(partial);
             Failure::io(&format!("write {}", path.display()), &error)
         })
     }
 
-    /// Rejects the partial file of a different export. One from an earlier release has no origin, and is
-    /// accepted.
-    pub(super) fn check(&self, partial: &Path) -> Result<(), Failure> {
+    /// The origin of a partial file, unless that belongs to a different export.
+    pub(super) fn check(self, partial: &Path) -> Result<Self, Failure> {
         let file = match File::open(Self::path(partial)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(self),
             file => file,
         };
         let earlier: Self =
@@ -72,10 +75,10 @@ impl Origin {
                 format!("it belongs to cluster {}, and this is cluster {}", earlier.cluster, self.cluster);
             return Err(mismatch(partial, &why));
         }
-        if earlier.prefix != self.prefix || (self.after.is_some() && earlier.after != self.after) {
+        if earlier.prefix != self.prefix || (self.start.is_some() && earlier.start != self.start) {
             return Err(mismatch(partial, "it belongs to an export with another prefix or --after"));
         }
-        Ok(())
+        Ok(earlier)
     }
 
     pub(super) fn remove(partial: &Path) {

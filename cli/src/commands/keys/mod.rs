@@ -9,6 +9,8 @@ mod versions;
 
 use std::ffi::OsString;
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use quorumkv_client::Client;
 use quorumkv_keys::bulk::Action;
@@ -73,12 +75,17 @@ pub(crate) struct LevelArguments {
     separator: u8,
 }
 
-pub(crate) async fn run(client: &Client, command: KeyCommand, output: &mut Output) -> Result<(), Failure> {
+pub(crate) async fn run(
+    client: &Client,
+    command: KeyCommand,
+    timeout: Duration,
+    output: &mut Output,
+) -> Result<(), Failure> {
     let store = &ClientStore(client.clone());
     match command {
         KeyCommand::Dir(arguments) => dir::run(store, arguments, output).await,
-        KeyCommand::Cp(arguments) => copy::run(store, Action::Copy, arguments, output).await,
-        KeyCommand::Mv(arguments) => copy::run(store, Action::Rename, arguments, output).await,
+        KeyCommand::Cp(arguments) => copy::run(store, Action::Copy, arguments, timeout, output).await,
+        KeyCommand::Mv(arguments) => copy::run(store, Action::Rename, arguments, timeout, output).await,
         KeyCommand::Edit(arguments) => edit::run(store, arguments, output).await,
         KeyCommand::Diff(arguments) => versions::diff(store, arguments, output).await,
         KeyCommand::Revert(arguments) => versions::revert(store, arguments, output).await,

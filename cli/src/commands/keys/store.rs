@@ -1,7 +1,11 @@
 //! The client as the store of `quorumkv_keys`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use quorumkv_client::{Client, RangeResult, ReadPoint, Rejection, RequestError, Span, Transaction, Version};
+use quorumkv_client::{
+    Client, LeaseId, RangeResult, ReadPoint, Rejection, RequestError, Span, Transaction, Version,
+};
 use quorumkv_keys::rights::WriteRights;
 use quorumkv_keys::store::{Conflict, Store, StoreError, StoreResult};
 
@@ -32,6 +36,14 @@ impl Store for ClientStore {
         let response = self.0.txn(transaction).await.map_err(store_error)?;
         Ok(response.succeeded.then_some(response.version))
     }
+
+    async fn ttl(&self, lease: LeaseId) -> StoreResult<Option<u64>, Self> {
+        Ok(self.0.time_to_live(lease).await.map_err(store_error)?.map(|status| status.ttl_ms))
+    }
+
+    async fn grant(&self, ttl_ms: u64) -> StoreResult<LeaseId, Self> {
+        self.0.grant(Duration::from_millis(ttl_ms)).await.map_err(store_error)
+    }
 }
 
 impl From<StoreError<Self>> for Failure {
@@ -48,6 +60,7 @@ impl From<Conflict> for Failure {
     fn from(conflict: Conflict) -> Self {
         Self::new(Code::PreconditionFailed, conflict.to_string()).advise(match conflict {
             Conflict::Exists(_) => "nothing changed; --overwrite replaces existing keys",
+            Conflict::Leased(_) => "nothing changed; if it may, add --keep-leases",
             Conflict::Changed => "nothing was written; check the keys, and retry",
         })
     }

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 
 use bytes::Bytes;
 use clap::Args;
-use quorumkv_client::{EventKind, KeyValue, Version};
-use quorumkv_keys::versions::{replace, time_text, value_at};
+use quorumkv_client::{EventKind, KeyValue, LeaseId, Version};
+use quorumkv_keys::versions::{put_back, time_text, value_at};
 use quorumkv_values::difference::{self, Change, Line};
 use serde_json::json;
 
@@ -14,6 +14,7 @@ use crate::commands::values::show_applied;
 use crate::exit::{Code, Failure};
 use crate::options::key_of;
 use crate::output::{Format, Output};
+use crate::warnings::warn;
 
 /// The versions to compare.
 #[derive(Args, Debug)]
@@ -60,15 +61,36 @@ pub(super) async fn revert(
 ) -> Result<(), Failure> {
     let key = key_of(arguments.key)?;
     let current = value_at(store, &key, None).await?;
+    if arguments.to.is_none() && current.as_ref().is_some_and(|item| item.created == item.version) {
+        return Err(Failure::new(Code::NotFound, format!("the last change of {} created it", name(&key)))
+            .advise(
+                "`kvctl del KEY` undoes that, and `kvctl revert KEY VERSION` puts back a value from before",
+            ));
+    }
     let Some(old) = earlier(store, &key, arguments.to, current.as_ref()).await? else {
         return Err(absent(&key, "that version"));
     };
+    let (lease, now) = (old.lease, current.as_ref().and_then(|item| item.lease));
     if arguments.dry_run {
+        if lease != now {
+            warn(&format!("{} would {}, as at that version", name(&key), lifetime(lease)));
+        }
         store.require_write(&key).await?;
         return show(store, &key, [current, Some(old)], output).await;
     }
-    let version = replace(store, &key, current.map_or(Version::ZERO, |item| item.version), old.value).await?;
-    show_applied(&key, version, None, &format!("put the value of version {} back into", old.version), output)
+    let action = format!("put the value of version {} back into", old.version);
+    let (version, has_ended) =
+        put_back(store, old, current.map_or(Version::ZERO, |item| item.version)).await?;
+    if has_ended {
+        warn(&format!("the lease of that version has ended, so {} will {}", name(&key), lifetime(now)));
+    } else if lease != now {
+        warn(&format!("{} will {}, as at that version", name(&key), lifetime(lease)));
+    }
+    show_applied(&key, version, None, &action, output)
+}
+
+fn lifetime(lease: Option<LeaseId>) -> String {
+    lease.map_or_else(|| "not expire".to_owned(), |lease| format!("expire with lease {lease}"))
 }
 
 fn absent(key: &[u8], when: &str) -> Failure {

@@ -232,6 +232,7 @@ impl Pipeline {
             // The first line is invalid, so there is nothing to resume.
             return Err(failure.advise(FROM_THE_START));
         }
+        let failure = if self.records > 0 { failure.after_writes() } else { failure };
         // A failure to save must not hide why the writes have stopped.
         if let Err(unsaved) = checkpoint.save(mark) {
             unsaved.print_warning();

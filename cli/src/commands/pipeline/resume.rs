@@ -19,7 +19,8 @@ const MAX_STALE_BYTES: usize = 64 << 20;
 /// The memory that such a record takes besides its key and value.
 const RECORD_OVERHEAD: usize = 128;
 
-/// Reads the lines up to `mark`, and rewrites the keys that are absent or have another value.
+/// Reads the lines up to `mark`, and rewrites the keys that are absent. Another value is that of a later write,
+/// and stays.
 ///
 /// Nothing is written before the last of these lines, because only then does the checksum show that the
 /// checkpoint belongs to this input, and because a later line may have replaced a value.
@@ -45,13 +46,15 @@ pub(super) async fn catch_up(
         let records = batch.into_iter().filter_map(|line| line.record.ok().flatten());
         let compare = |record: Record| async move {
             let held = transfer::get(client, &record.key, timeout).await?;
-            Ok::<_, Failure>((held.map(|value| value == record.value), record))
+            Ok::<_, Failure>((held.is_some(), record))
         };
         let mut compared = stream::iter(records).map(compare).buffered(limits.window);
-        while let Some((is_equal, record)) = compared.try_next().await? {
+        while let Some((exists, record)) = compared.try_next().await? {
             // A key with a lease is expected to expire between two runs.
-            is_last_deleted = is_equal.is_none() && record.lease.is_none();
-            stale.update(record, is_equal == Some(true));
+            is_last_deleted = !exists && record.lease.is_none() && record.ttl_ms.is_none();
+            // Only a backup can give it its lease back.
+            let has_expired = record.ttl_ms.is_some();
+            stale.update(record, exists || has_expired);
         }
     }
     if checksum != mark.crc32c {
@@ -70,15 +73,13 @@ pub(super) async fn catch_up(
     }
     if !stale.records.is_empty() {
         let keys = stale.records.len();
-        warn(&format!(
-            "{keys} keys of the first {lines} {unit}s are absent or differ, and are written again"
-        ));
+        warn(&format!("{keys} keys of the first {lines} {unit}s are absent, and are written again"));
     }
     let puts = stream::iter(stale.records.into_values()).map(|record| transfer::put(client, record, timeout));
     puts.buffer_unordered(limits.window).try_collect().await
 }
 
-/// The keys whose last line so far differs from the cluster.
+/// The keys that the cluster lacks, with their last lines so far.
 #[derive(Default)]
 struct StaleKeys {
     records: BTreeMap<Bytes, Record>,

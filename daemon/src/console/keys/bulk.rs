@@ -1,7 +1,8 @@
 //! Copies, renames and deletes after a preview.
 //!
 //! A job of several batches proceeds in steps. Each is a request of the browser, which carries the position, so the
-//! node keeps no state, and the job ends when its page is closed.
+//! node keeps no state, and the job ends when its page is closed. Each step also carries the version of the preview, and
+//! changes no key that was written later, so a step that the browser sends again does no harm.
 
 use std::time::{Duration, Instant};
 
@@ -13,8 +14,8 @@ use percent_encoding::percent_decode;
 use quorumkv_console::format::{counted, grouped, size};
 use quorumkv_console::frame::Live;
 use quorumkv_console::query::{Link, Query, encode};
-use quorumkv_keys::bulk::{Action, Job, MAX_BATCH_BYTES, Summary};
-use quorumkv_keys::store::{Conflict, StoreError};
+use quorumkv_keys::bulk::{Action, Batch, Job, MAX_BATCH_BYTES, Summary};
+use quorumkv_keys::store::{Conflict, StoreError, StoreResult};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{Requirement, Right};
 
@@ -25,6 +26,9 @@ use crate::console::store::is_applied;
 
 /// A request begins no further batch after this time.
 const STEP_TIME: Duration = Duration::from_secs(1);
+
+const OVERTAKEN: &str =
+    "A destination was written after the preview, and is not overwritten. Stop, and preview again.";
 
 const ACTIONS: [(Action, &str); 3] =
     [(Action::Copy, "Copy"), (Action::Rename, "Rename"), (Action::Delete, "Delete")];
@@ -54,12 +58,12 @@ pub(in crate::console) async fn form(Extension(client): Extension<ConsoleClient>
 pub(in crate::console) async fn submit(Extension(client): Extension<ConsoleClient>, body: Bytes) -> Outcome {
     let fields = Query::parse(&body);
     let form = BulkForm::parse(client, &fields)?;
-    let outcome = if let Some(done) = fields.number("done") {
-        form.step(percent_decode(fields.bytes("from").unwrap_or_default()).collect(), done).await
-    } else if let Some(seen) = fields.number("seen") {
-        form.commit(Version::new(seen)).await
-    } else {
-        form.preview(false).await.map_err(|problem| problem.and(&form.destination_form()))
+    let outcome = match (fields.number("seen").map(Version::new), fields.number("done")) {
+        (Some(seen), Some(done)) => {
+            form.step(seen, percent_decode(fields.bytes("from").unwrap_or_default()).collect(), done).await
+        }
+        (Some(seen), None) => form.commit(seen).await,
+        (None, _) => form.preview(false).await.map_err(|problem| problem.and(&form.destination_form())),
     };
     outcome.map_err(|problem| problem.live(Live::Off))
 }
@@ -145,13 +149,24 @@ impl BulkForm {
         Ok(job)
     }
 
+    async fn batch(&self, job: &Job, from: &Bytes) -> StoreResult<Batch, ConsoleClient> {
+        let batch = job.batch(&self.client, from).await?;
+        if self.client.name().is_some()
+            && let Err(conflict) = batch.check_leases()
+        {
+            let text = format!("{} If it may, use kvctl mv --keep-leases.", sentence(&conflict.to_string()));
+            return Err(StoreError::Failed(Page::problem(StatusCode::CONFLICT, &text)));
+        }
+        Ok(batch)
+    }
+
     async fn preview(&self, has_changed: bool) -> Outcome {
         let (job, started, mut summary) = (self.job()?, Instant::now(), Summary::default());
-        let mut batch = job.batch(&self.client, &Bytes::new()).await?;
+        let mut batch = self.batch(&job, &Bytes::new()).await?;
         let (seen, is_atomic) = (batch.at, batch.next.is_none());
         summary.add(&batch);
         while let Some(from) = batch.next.clone().filter(|_| started.elapsed() < STEP_TIME) {
-            batch = job.batch(&self.client, &from).await?;
+            batch = self.batch(&job, &from).await?;
             summary.add(&batch);
         }
         if summary.keys == 0 {
@@ -164,11 +179,12 @@ impl BulkForm {
             (lease_notices(&summary))
             form.card.stack #confirm method="post" action=(self.address()) {
                 input type="hidden" name="to" value=(self.destination);
-                @if is_atomic { input type="hidden" name="seen" value=(seen); } @else {
+                input type="hidden" name="seen" value=(seen);
+                @if !is_atomic {
                     input type="hidden" name="done" value="0";
                     p.notice.warn {
                         "This takes several transactions, each of up to " (counted(self.action.max_keys(), "key")) " and "
-                        (size(MAX_BATCH_BYTES as u64)) ". Other clients see the steps. Closing the page stops the work."
+                        (size(MAX_BATCH_BYTES as u64)) ". Other clients see the steps, and keys that they write from now on stay as they are. Closing the page stops the work."
                     }
                 }
                 @if !deletes { (overwrite_box(&summary, is_complete)) }
@@ -188,7 +204,7 @@ impl BulkForm {
 
     /// Commits a job of one batch, unless a key was written after the version of its preview.
     async fn commit(&self, seen: Version) -> Outcome {
-        let batch = self.job()?.batch(&self.client, &Bytes::new()).await?;
+        let batch = self.batch(&self.job()?, &Bytes::new()).await?;
         let is_as_seen = batch.newest <= seen && batch.next.is_none() && !batch.changes.is_empty();
         if is_as_seen && is_applied(batch.commit(&self.client, self.may_overwrite).await)? {
             return Ok(self.finished(batch.changes.len() as u64).and(&lease_notices(&Summary::of(&batch))));
@@ -196,11 +212,15 @@ impl BulkForm {
         Ok(self.preview(true).await?.status(StatusCode::CONFLICT))
     }
 
-    async fn step(&self, mut from: Bytes, mut done: u64) -> Outcome {
-        let (job, started, done_before) = (self.job()?, Instant::now(), done);
+    async fn step(&self, seen: Version, mut from: Bytes, mut done: u64) -> Outcome {
+        let (job, started, done_before) = (self.job()?.confirmed_at(seen), Instant::now(), done);
         loop {
             let committed = async {
-                let batch = job.batch(&self.client, &from).await?;
+                let batch = self.batch(&job, &from).await?;
+                batch.check(self.may_overwrite).map_err(StoreError::Conflict)?;
+                if batch.newest > seen {
+                    return Err(StoreError::Failed(Page::problem(StatusCode::CONFLICT, OVERTAKEN)));
+                }
                 batch.commit(&self.client, self.may_overwrite).await.map(|_| batch)
             };
             let (committed, is_late) = (committed.await, started.elapsed() > STEP_TIME);
@@ -211,19 +231,20 @@ impl BulkForm {
                     from = next;
                 }
                 Err(StoreError::Conflict(Conflict::Changed)) if !is_late || done > done_before => {}
-                Err(error) => return Err(Page::from(error).and(&self.progress(&from, done, false))),
+                Err(error) => return Err(Page::from(error).and(&self.progress(seen, &from, done, false))),
             }
             if is_late {
-                return Ok(self.page(&self.progress(&from, done, true)));
+                return Ok(self.page(&self.progress(seen, &from, done, true)));
             }
         }
     }
 
-    fn progress(&self, from: &[u8], done: u64, continues: bool) -> Markup {
+    fn progress(&self, seen: Version, from: &[u8], done: u64, continues: bool) -> Markup {
         html! {
             form.card.bar method="post" action=(self.address()) data-continue[continues] {
                 p role="status" { (counted(done, "key")) " " (self.action.participle()) " so far." }
                 input type="hidden" name="to" value=(self.destination);
+                input type="hidden" name="seen" value=(seen);
                 input type="hidden" name="from" value=(encode(from));
                 input type="hidden" name="done" value=(done);
                 label.row hidden[continues || self.action == Action::Delete] {
@@ -255,7 +276,7 @@ impl BulkForm {
                         @if self.is_prefix { "New prefix" } @else { "New key" }
                         input.mono name="to" value=(self.destination) required spellcheck="false";
                     }
-                    div.bar { p.quiet { "The new keys have the leases of the old ones. Overwritten keys lose their own." } button { "Preview" } }
+                    div.bar { p.quiet { "A renamed key keeps its lease, and a copy gets one of its own. Overwritten keys lose theirs." } button { "Preview" } }
                 }
             }
         }

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode;
 use quorumkv_console::format::grouped;
 use quorumkv_console::frame::Live;
 use quorumkv_console::query::encode;
-use quorumkv_keys::versions::{replace, value_at};
+use quorumkv_keys::versions::{put_back, value_at};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::KeyValue;
 
@@ -46,7 +46,7 @@ pub(in crate::console) async fn revert_form(Extension(client): Extension<Console
 pub(in crate::console) async fn revert(Extension(client): Extension<ConsoleClient>) -> Outcome<Redirect> {
     let outcome = async {
         let (old, seen) = (old_value(&client).await?, version(&client, "version")?.unwrap_or_default());
-        if is_applied(replace(&client, &old.key, seen, old.value).await)? {
+        if is_applied(put_back(&client, old.clone(), seen).await.map(|(version, _)| version))? {
             return Ok(Redirect::to(&key_link("/history", &old.key).to_string()));
         }
         Err(question(&client, true).await?.status(StatusCode::CONFLICT))
@@ -59,11 +59,17 @@ async fn question(client: &ConsoleClient, has_changed: bool) -> Outcome {
     let (key, to, current) = (old.key.clone(), old.version, client.get(&old.key).await?);
     let seen = current.as_ref().map_or(Version::ZERO, |item| item.version);
     let action = key_link("/revert", &key).with("to", to.to_string()).with("version", seen.to_string());
+    let changes_lease = old.lease != current.as_ref().and_then(|item| item.lease);
+    let lifetime = old.lease.map_or_else(
+        || "not expire".to_owned(),
+        |it| format!("expire with lease {it}, if that still exists"),
+    );
     let comparison = comparison(client, [current, Some(old)]).await?;
     let content = html! {
         @if has_changed {
             p.notice.warn role="alert" { "Nothing was saved, because the key has changed. These are the differences now." }
         }
+        @if changes_lease { p.notice.warn.lease { "As at that version, the key will " (lifetime) "." } }
         form.card.stack method="post" action=(action) {
             div.bar {
                 p { "Write the value of version " (grouped(to)) " as a new version?" }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quorumkv_console::format::{counted, size};
 use quorumkv_console::frame::Live;
 use quorumkv_console::query::Query;
-use quorumkv_keys::bulk::{Batch, MAX_BATCH_BYTES, MAX_IMPORTED_KEYS, Summary};
+use quorumkv_keys::bulk::{Batch, Life, MAX_BATCH_BYTES, MAX_IMPORTED_KEYS, Summary};
 use quorumkv_keys::formats::{self, Omissions, Options, Warn};
 use quorumkv_records::lines::{EXAMPLE, Lines};
 
@@ -30,6 +30,8 @@ const MAX_TEXT_BYTES: usize = 512 << 10;
 struct ImportForm {
     prefix: String,
     text: String,
+    /// A letter for each line break of a file that the text came from: `c` for CRLF, `r` for CR, `n` for LF.
+    breaks: String,
 }
 
 pub(in crate::console) async fn form(Extension(client): Extension<ConsoleClient>) -> Outcome {
@@ -38,7 +40,11 @@ pub(in crate::console) async fn form(Extension(client): Extension<ConsoleClient>
     if !fits_field(&prefix) {
         return Err(invalid("this prefix is not text: use kvctl import --prefix"));
     }
-    let form = ImportForm { prefix: String::from_utf8_lossy(&prefix).into_owned(), text: String::new() };
+    let form = ImportForm {
+        prefix: String::from_utf8_lossy(&prefix).into_owned(),
+        text: String::new(),
+        breaks: String::new(),
+    };
     Ok(form.page(&form.fields()))
 }
 
@@ -50,7 +56,11 @@ pub(in crate::console) async fn submit(
     let fields = Query::parse(&body.map_err(|_| invalid(&limits()))?);
     let field = |name| fields.text(name).ok_or_else(|| invalid("the form is incomplete"));
     // Browsers send every line break as CRLF.
-    let form = ImportForm { prefix: field("prefix")?.to_owned(), text: field("text")?.replace("\r\n", "\n") };
+    let form = ImportForm {
+        prefix: field("prefix")?.to_owned(),
+        text: field("text")?.replace("\r\n", "\n"),
+        breaks: fields.text("breaks").unwrap_or_default().to_owned(),
+    };
     form.run(&client, &fields).await.map_err(|problem| problem.and(&form.fields()).live(Live::Off))
 }
 
@@ -61,9 +71,11 @@ impl ImportForm {
         let warn: Warn = Arc::new(move |warning| sink.lock().push(sentence(warning)));
         let records =
             client.view(move |_| Ok(form.records(warn))).await?.map_err(|problem| invalid(&problem))?;
-        let batch =
-            Batch::of_puts(client, records.into_iter().map(|(key, value)| (key, value, None)).collect())
-                .await?;
+        let batch = Batch::of_puts(
+            client,
+            records.into_iter().map(|(key, (value, life))| (key, value, life)).collect(),
+        )
+        .await?;
         let (seen, keys) = (fields.number::<u64>("seen"), counted(batch.changes.len(), "key"));
         let summary = Summary::of(&batch);
         if seen.is_some_and(|seen| batch.newest.get() <= seen)
@@ -82,6 +94,7 @@ impl ImportForm {
             form.card.stack #confirm method="post" action="/import" {
                 input type="hidden" name="prefix" value=(self.prefix);
                 input type="hidden" name="text" value=(self.text);
+                input type="hidden" name="breaks" value=(self.breaks);
                 input type="hidden" name="seen" value=(batch.at);
                 (overwrite_box(&summary, true))
                 div.bar {
@@ -96,7 +109,7 @@ impl ImportForm {
     }
 
     /// The last record of a key wins, as in `kvctl import`.
-    fn records(&self, warn: Warn) -> Result<BTreeMap<Bytes, Bytes>, String> {
+    fn records(&self, warn: Warn) -> Result<BTreeMap<Bytes, (Bytes, Life)>, String> {
         if self.text.len() > MAX_TEXT_BYTES {
             return Err(limits());
         }
@@ -106,8 +119,9 @@ impl ImportForm {
             );
         }
         let unreadable = |error| format!("the text cannot be imported: {error}");
+        let text = with_breaks(&self.text, &self.breaks);
         let input =
-            formats::open(self.text.as_bytes(), Options::default(), Arc::clone(&warn)).map_err(unreadable)?;
+            formats::open(text.as_bytes(), Options::default(), Arc::clone(&warn)).map_err(unreadable)?;
         let (mut lines, mut omissions) = (Lines::new(input.lines), Omissions::new(warn));
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
         while let Some(line) = lines.next().map_err(unreadable)? {
@@ -116,7 +130,10 @@ impl ImportForm {
             let Some(record) = record else { continue };
             omissions.report(&record);
             bytes += 2 * (self.prefix.len() + record.key.len()) + record.value.len();
-            records.insert([self.prefix.as_bytes(), &record.key].concat().into(), record.value);
+            records.insert(
+                [self.prefix.as_bytes(), &record.key].concat().into(),
+                (record.value, record.ttl_ms.map_or(Life::Permanent, Life::Ttl)),
+            );
             if records.len() > MAX_IMPORTED_KEYS || bytes > MAX_BATCH_BYTES {
                 return Err(limits());
             }
@@ -133,6 +150,7 @@ impl ImportForm {
                     // A parser drops a line break that directly follows the tag.
                     textarea name="text" rows="10" required spellcheck="false" placeholder=(EXAMPLE) { "\n" (self.text) }
                 }
+                input type="hidden" name="breaks" value=(self.breaks);
                 label { "Or a file" input type="file" data-max-bytes=(MAX_TEXT_BYTES) data-limits=(sentence(&limits())); }
                 div.bar { p.quiet { (sentence(&limits())) } button { "Preview" } }
             }
@@ -145,6 +163,17 @@ impl ImportForm {
     }
 }
 
+/// A text with the line breaks of its file, which may be part of the values of a table.
+fn with_breaks(text: &str, breaks: &str) -> String {
+    let mut breaks = breaks.bytes();
+    let restore = |line: &str| match (line.strip_suffix('\n'), breaks.next()) {
+        (Some(line), Some(b'c')) => format!("{line}\r\n"),
+        (Some(line), Some(b'r')) => format!("{line}\r"),
+        _ => line.to_owned(),
+    };
+    text.split_inclusive('\n').map(restore).collect()
+}
+
 fn limits() -> String {
     let (keys, bytes) = (counted(MAX_IMPORTED_KEYS, "key"), size(MAX_TEXT_BYTES as u64));
     format!(
@@ -154,4 +183,13 @@ fn limits() -> String {
 
 fn invalid(problem: &str) -> Page {
     Page::problem(StatusCode::BAD_REQUEST, &sentence(problem))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_file_gets_its_line_breaks_back() {
+        assert_eq!(super::with_breaks("a\n\"b\nc\nd\"", "cnr"), "a\r\n\"b\nc\rd\"");
+        assert_eq!(super::with_breaks("a\nb\n", ""), "a\nb\n");
+    }
 }

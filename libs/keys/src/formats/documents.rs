@@ -2,43 +2,69 @@
 //! that memory does not grow with the file.
 
 use std::io::{self, BufRead};
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumkv_protocol::Limit;
 use quorumkv_records::error::{check_size, malformed};
 use quorumkv_records::lines::{self, Record};
 
 use super::Records;
+use super::consul::Array;
 use super::text::{Text, is_line_end};
 
 /// A stream of JSON documents, each a record or an array of records.
 pub(super) struct Documents<R> {
     json: Json<R>,
     is_in_array: bool,
+    array: Array,
+    /// It follows the records of the array that were read before it.
+    failure: Option<io::Error>,
 }
 
 impl<R: BufRead> Documents<R> {
-    pub(super) const fn new(input: R) -> Self {
-        Self { json: Json::new(input), is_in_array: false }
+    pub(super) fn new(input: R) -> Self {
+        Self { json: Json::new(input), is_in_array: false, array: Array::default(), failure: None }
+    }
+
+    /// Reads one record or one piece of punctuation.
+    fn advance(&mut self) -> io::Result<ControlFlow<Option<Record>>> {
+        match self.json.peek()? {
+            None if self.is_in_array => return Err(self.json.truncated("the `]` of its records")),
+            None => return Ok(Break(None)),
+            Some(b',') if self.is_in_array => {}
+            Some(b']') if self.is_in_array => {
+                self.is_in_array = false;
+                self.array.decide()?;
+            }
+            Some(b'[') if !self.is_in_array => (self.is_in_array, self.array) = (true, Array::default()),
+            Some(_) => {
+                let (line, value) = self.json.value()?;
+                let record = lines::parse_object(&value).map_err(|problem| malformed(line, problem))?;
+                check_size(&record, line, Limit::ValueBytes)?;
+                if !self.is_in_array {
+                    return Ok(Break(Some(record)));
+                }
+                return self.array.push(line, record, &value).map(Continue);
+            }
+        }
+        self.json.skip_byte().map(Continue)
     }
 }
 
 impl<R: BufRead> Records for Documents<R> {
     fn next(&mut self) -> io::Result<Option<Record>> {
         loop {
-            match self.json.peek()? {
-                None if self.is_in_array => return Err(self.json.truncated("the `]` of its records")),
-                None => return Ok(None),
-                Some(b',') if self.is_in_array => {}
-                Some(b']') if self.is_in_array => self.is_in_array = false,
-                Some(b'[') if !self.is_in_array => self.is_in_array = true,
-                Some(_) => {
-                    let (line, value) = self.json.value()?;
-                    let record = lines::parse_object(&value).map_err(|problem| malformed(line, problem))?;
-                    check_size(&record, line, Limit::ValueBytes)?;
-                    return Ok(Some(record));
+            if let Some(record) = self.array.pop() {
+                return record.map(Some);
+            }
+            match self.failure.take().map_or_else(|| Ok(self.advance()), Err)? {
+                Ok(Break(record)) => return Ok(record),
+                Ok(Continue(())) => {}
+                Err(error) => {
+                    self.array.decide()?;
+                    self.failure = Some(error);
                 }
             }
-            self.json.skip_byte()?;
         }
     }
 }

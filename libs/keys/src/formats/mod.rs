@@ -1,6 +1,7 @@
 //! Converts input to JSON lines: compressed files, other encodings, other JSON layouts, tables, and etcd and
 //! Consul exports. Ambiguous input is rejected with the reason.
 
+mod consul;
 mod documents;
 mod etcd;
 mod header;
@@ -87,7 +88,7 @@ impl Read for AsLines<'_> {
         if self.line.position() == self.line.get_ref().len() as u64 {
             let Some(record) = self.records.next()? else { return Ok(0) };
             self.omissions.report(&record);
-            let mut line = lines::format(&record.key, &record.value).into_bytes();
+            let mut line = lines::format_record(&record).into_bytes();
             line.push(b'\n');
             self.line = Cursor::new(line);
         }

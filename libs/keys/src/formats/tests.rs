@@ -325,3 +325,20 @@ fn keys_that_were_taken_out_of_a_response_of_etcd_are_refused_with_a_hint() {
         assert!(problem.contains("`etcdctl get -w json` unchanged"), "{problem}");
     }
 }
+
+#[test]
+fn an_array_is_decoded_as_a_whole_or_refused() {
+    let values =
+        |text: &str| import(text).map(|records| records.into_iter().map(|it| it.1).collect::<Vec<_>>());
+    let pair =
+        |first: &str, second: &str| values(&format!(r#"[{{"key":"a",{first}}},{{"key":"b",{second}}}]"#));
+    let (plain, flagged) = (r#""value":"aGVsbG8=""#, r#""flags":0,"value":"aGVsbG8=""#);
+    for (first, second) in [(plain, flagged), (flagged, plain)] {
+        assert_eq!(pair(first, second), Ok(vec!["hello".to_owned(); 2]));
+    }
+    assert!(pair(plain, plain).is_err_and(|problem| problem.contains("may be base64")));
+    assert!(pair(flagged, r#""value":"no base64""#).is_err_and(|problem| problem.contains("is not base64")));
+    assert_eq!(pair(plain, r#""value":"a text""#), Ok(vec!["aGVsbG8=".to_owned(), "a text".to_owned()]));
+    assert_eq!(values(r#"[{"key":"a","value":"true"}]"#), Ok(vec!["true".to_owned()]));
+    assert_eq!(values(r#"{"key":"a","value":"aGVsbG8="}"#), Ok(vec!["aGVsbG8=".to_owned()]));
+}

@@ -1,11 +1,13 @@
 //! kvctl's everyday commands, and the times of versions.
 
+use std::process::Stdio;
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Op, Txn};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, kvctl_binary, wait_until};
 use serde_json::Value;
+use tokio::io::AsyncReadExt;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_moved_compared_edited_and_ranked() -> Result<()> {
@@ -14,6 +16,8 @@ async fn keys_are_moved_compared_edited_and_ranked() -> Result<()> {
     moves(&cluster).await?;
     versions(&cluster).await?;
     edits(&cluster).await?;
+    lifetimes(&cluster).await?;
+    listings(&cluster).await?;
     Ok(cluster.end().await?)
 }
 
@@ -71,6 +75,8 @@ async fn moves(cluster: &Cluster) -> Result<()> {
         ("mv --prefix a/ b/ --dry-run --batches", 4, "600"),
         ("mv --prefix a/ b/ --dry-run --batches --overwrite", 0, "600"),
         ("mv a/000 old/", 2, ""),
+        ("mv --prefix a/ b", 2, ""),
+        ("cp --prefix a b/", 2, ""),
         ("mv --prefix a/ b/", 9, ""),
         ("mv --prefix a/ b/ --batches", 4, ""),
         ("mv --prefix a/ a/b/", 2, ""),
@@ -91,7 +97,7 @@ async fn moves(cluster: &Cluster) -> Result<()> {
     kvctl(cluster, "mv leased moved", 0).await?;
     ensure!(kvctl(cluster, "get moved --meta", 0).await?.contains(&lease));
     for (line, expected) in [
-        ("cp moved b0 --overwrite --dry-run -o table", &*format!("(exists)  (expires with lease {lease})")),
+        ("cp moved b0 --overwrite --dry-run -o table", "(exists)  (expires after 10m)"),
         ("cp b0 moved --overwrite --dry-run -o table", &format!("(loses lease {lease})")),
         ("cp b0 moved --overwrite --dry-run --json", r#""leases_detached":"1""#),
         ("cp moved b0 --overwrite", "1 key will expire"),
@@ -117,6 +123,61 @@ async fn versions(cluster: &Cluster) -> Result<()> {
         kvctl(cluster, line, 0).await?;
     }
     ensure!(kvctl(cluster, "get k", 0).await? == r#"{"n":1}"#);
+    Ok(())
+}
+
+/// The lease of a key, or `-`.
+async fn lease_of(cluster: &Cluster, key: &str) -> Result<String> {
+    Ok(kvctl(cluster, &format!("get {key} --meta"), 0)
+        .await?
+        .split('\t')
+        .nth(4)
+        .context("no lease")?
+        .to_owned())
+}
+
+async fn lifetimes(cluster: &Cluster) -> Result<()> {
+    let lease = kvctl(cluster, "lease grant 600", 0).await?;
+    kvctl(cluster, "put life/a permanent", 0).await?;
+    kvctl(cluster, "revert life/a", 3).await?;
+    let leased = kvctl(cluster, &format!("put life/a leased --lease {lease}"), 0).await?;
+    kvctl(cluster, "revert life/a", 0).await?;
+    ensure!(lease_of(cluster, "life/a").await? == "-");
+    kvctl(cluster, &format!("revert life/a {leased}"), 0).await?;
+    ensure!(lease_of(cluster, "life/a").await? == lease);
+
+    let file = tempfile::NamedTempFile::new()?;
+    let path = file.path().display();
+    kvctl(cluster, &format!("export life/ --file {path}"), 0).await?;
+    kvctl(cluster, &format!("export typo/ --file {path}"), 3).await?;
+    kvctl(cluster, &format!("import {path} --prefix imported/"), 0).await?;
+    kvctl(cluster, "cp life/a life/b", 0).await?;
+    kvctl(cluster, &format!("lease revoke {lease}"), 0).await?;
+    for key in ["life/b", "imported/life/a"] {
+        let status = kvctl(cluster, &format!("lease show {}", lease_of(cluster, key).await?), 0).await?;
+        ensure!(status.split('\t').nth(1) == Some("600000"), "{key}: {status}");
+    }
+    Ok(())
+}
+
+/// A key is renamed from the last page to the first, while a full pipe holds the listing at the first.
+async fn listings(cluster: &Cluster) -> Result<()> {
+    kvctl(cluster, "history off", 0).await?;
+    for first in [0, 700] {
+        let puts = (first..first + 700).map(|number| Op::put(format!("l/{number:04}"), "v".repeat(500)));
+        cluster.client().txn(Txn::new().then(puts)).await?;
+    }
+    for (command, last) in [("scan", "l/1399"), ("export", "l/1398")] {
+        let mut listing = tokio::process::Command::new(kvctl_binary()?);
+        listing.args([command, "l/", "-e", cluster.endpoint(0)]).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut listing = listing.spawn()?;
+        let mut stdout = listing.stdout.take().context("no pipe")?;
+        let mut text = String::from(char::from(stdout.read_u8().await?));
+        kvctl(cluster, &format!("mv {last} l/-{command}"), 0).await?;
+        stdout.read_to_string(&mut text).await?;
+        ensure!(listing.wait().await?.success() && text.contains(last), "{command} lacks {last}");
+        ensure!(text.lines().count() == 1400, "{command}");
+    }
     Ok(())
 }
 

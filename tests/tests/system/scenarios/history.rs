@@ -54,7 +54,7 @@ async fn old_versions_are_readable_from_the_switch_until_they_are_compacted() ->
     ensure!(rejection(reader.get_at("key", ReadPoint::At(switched)).await) == compacted);
     let is_reported = async || {
         let log = cluster.log(0)?;
-        ensure!(log.contains("enabled protocol version 4") && log.contains("turned history on"), "{log}");
+        ensure!(log.contains("enabled protocol version 6") && log.contains("turned history on"), "{log}");
         let metrics = cluster.http(0, "/metrics").await?.body;
         ensure!(metrics.contains(&format!("kvd_compacted_version {second}\n")), "{metrics}");
         ensure!(cluster.metric(0, "kvd_history_bytes").await? > 0.0);

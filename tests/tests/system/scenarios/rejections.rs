@@ -7,6 +7,7 @@ use quorumkv_protocol::client::Response;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest};
 use quorumkv_protocol::hello::LISTS_KEYS;
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
@@ -116,34 +117,19 @@ async fn a_request_that_would_touch_too_much_of_the_state_changes_nothing() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_command_waits_for_every_member_and_later_ones_for_a_majority() -> Result<()> {
+async fn a_cluster_enables_its_protocol_unasked_so_the_first_command_needs_only_a_majority() -> Result<()> {
     let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
-    // After this restart, no node knows the release of node 2.
-    let restart_without_last = async || {
-        for node in cluster.running() {
-            cluster.kill(node)?;
-        }
-        (0..2).try_for_each(|node| cluster.start_node(node))?;
-        anyhow::Ok(cluster.client().put("plain", "").await?)
+    let is_enabled = async || {
+        ensure!(cluster.client().history_status().await?.settings.protocol == VERSIONS.highest);
+        Ok(())
     };
-    restart_without_last().await?;
-    for node in 0..2 {
-        let names_the_member = async || {
-            let mut connection = Connection::open(cluster.endpoint(node)).await?;
-            let (reason, message) =
-                connection.rejection(connection.command(Command::SetHistory(None))).await?;
-            ensure!(reason == Rejection::NotUpgraded && message.contains(cluster.endpoint(2)), "{message}");
-            Ok(())
-        };
-        wait_until(WAIT_TIMEOUT, "the rejection names the member", names_the_member).await?;
+    wait_until(WAIT_TIMEOUT, "the protocol is enabled", is_enabled).await?;
+    // After this restart, no node knows the release of node 2.
+    for node in cluster.running() {
+        cluster.kill(node)?;
     }
-    let client = cluster.client();
-    ensure!(client.range(Span::ALL).count().await?.keys == 1, "reads need no other member");
-
-    cluster.start_node(2)?;
-    let write = async || client.txn(Txn::new().then([Op::put("new", "")])).await;
-    wait_until(WAIT_TIMEOUT, "transactions are available", write).await?;
-    restart_without_last().await?;
-    write().await?;
+    (0..2).try_for_each(|node| cluster.start_node(node))?;
+    cluster.client().put("plain", "").await?;
+    cluster.client().txn(Txn::new().then([Op::put("new", "")])).await?;
     Ok(cluster.end().await?)
 }

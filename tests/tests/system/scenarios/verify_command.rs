@@ -17,9 +17,8 @@ async fn a_healthy_cluster_holds_and_is_left_without_a_trace() -> Result<()> {
         let json: Value = serde_json::from_str(&stdout)?;
         ensure!(json["verdict"] == "holds" && json["cleaned_up"] == true, "{json}");
         ensure!(json["stale"].is_object() == (consistency == "local"), "{json}");
-        ensure!(json["transactional"]["verdict"] == "skipped", "{json}");
+        ensure!(json["transactional"]["verdict"] == "holds", "{json}");
     }
-    ensure!(client.history_status().await?.settings.protocol == 0, "a rollback is still possible");
     let covered = verify_transactions(&cluster, &["--workload", "full"]).await?;
     ensure!(covered["old_reads"] == 0, "{covered}");
     ensure!(client.history_status().await?.settings.history.is_none(), "history is still off");

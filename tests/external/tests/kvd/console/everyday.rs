@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::{Client, Span};
 
+use super::curl;
 use crate::browser::Browser;
 
 pub(super) async fn run(browser: &mut Browser, url: &str, client: &Client) -> Result<()> {
@@ -46,7 +47,7 @@ async fn import_and_revert(browser: &mut Browser, url: &str, client: &Client) ->
     browser.open(&format!("{url}/import?prefix=shop/"))?;
     browser.eval(
         r"const [files, picker] = [new DataTransfer(), document.querySelector('[type=file]')];
-        files.items.add(new File(['\ufeffkey;value\r\nü;[1]\r\n<i>;2\r\n'], 'keys.csv'));
+        files.items.add(new File(['\ufeffkey;value\r\nü;[1]\r\n<i>;\x222\r\n3\n4\x22\r\n'], 'keys.csv'));
         picker.files = files.files;
         picker.dispatchEvent(new Event('change', { bubbles: true }))",
     )?;
@@ -55,6 +56,7 @@ async fn import_and_revert(browser: &mut Browser, url: &str, client: &Client) ->
     browser.wait_for_text("tbody", "shop/<i>")?;
     browser.check_layouts("import")?;
     browser.follow("#confirm button")?;
+    ensure!(client.get("shop/<i>").await?.value.context("no key")?.value == "2\r\n3\n4");
 
     browser.open(&format!("{url}/edit?key=shop/ü"))?;
     ensure!(browser.eval("document.querySelector('textarea').value += ','")? == "[\n  1\n],");
@@ -102,5 +104,15 @@ async fn rename_and_delete(browser: &mut Browser, url: &str, client: &Client) ->
     ensure!(count("shop/").await? == 3);
     browser.follow("#confirm button")?;
     ensure!(count("shop/").await? == 0);
+
+    // A reload sends a step of a large job again, with the version of its preview.
+    let seen = client.put("shop/confirmed", "v").await?.version;
+    client.put("shop/later", "v").await?;
+    let (step, origin) = (format!("seen={seen}&done=0"), format!("Origin: {url}"));
+    for _ in 0..2 {
+        let job = format!("{url}/bulk?action=delete&prefix=shop/");
+        ensure!(curl(&job, &["--data", &step, "--header", &origin])?.0 == 200);
+        ensure!(count("shop/").await? == 1 && count("shop/later").await? == 1);
+    }
     Ok(())
 }
