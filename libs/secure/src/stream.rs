@@ -77,6 +77,14 @@ impl Stream {
         })))
     }
 
+    /// The certificates of the other side.
+    pub(crate) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        match &self.0 {
+            Either::Tls(tls) => tls.stream.get_ref().1.peer_certificates().unwrap_or_default(),
+            Either::Plain(_) => &[],
+        }
+    }
+
     /// Makes reads fail once `revocation` has completed.
     pub(crate) fn until(
         mut self,

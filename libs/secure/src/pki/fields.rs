@@ -53,6 +53,7 @@ pub(crate) struct Fields<'a> {
 #[derive(Debug)]
 pub(super) struct Extension<'a> {
     pub(super) id: &'a [u8],
+    pub(super) is_critical: bool,
     value: &'a [u8],
     pub(super) whole: &'a [u8],
 }
@@ -162,8 +163,8 @@ impl<'a> Fields<'a> {
 
 fn extension(Element { mut content, whole, .. }: Element<'_>) -> Option<Extension<'_>> {
     let id = der::content(&mut content, tag::OBJECT_IDENTIFIER)?;
-    let _is_critical = der::content(&mut content, tag::BOOLEAN);
-    Some(Extension { id, value: der::inner(content, tag::OCTET_STRING)?, whole })
+    let is_critical = der::content(&mut content, tag::BOOLEAN).is_some_and(|value| value != [0]);
+    Some(Extension { id, is_critical, value: der::inner(content, tag::OCTET_STRING)?, whole })
 }
 
 fn text(Element { tag, content, .. }: Element<'_>) -> Option<String> {

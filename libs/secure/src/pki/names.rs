@@ -44,7 +44,12 @@ pub(super) fn permits(authority: &Fields<'_>, below: &Fields<'_>) -> bool {
     else {
         return false;
     };
+    let is_critical = authority.extensions.iter().any(|it| it.id == NAME_CONSTRAINTS && it.is_critical);
     let is_permitted = |(kind, name): (u8, &[u8])| {
+        // Go knows no other kinds, and refuses them only in a critical extension.
+        if !is_critical && ![DNS_NAME, EMAIL, IP_ADDRESS, URI].contains(&kind) {
+            return true;
+        }
         let of_kind = |list: &[Element<'_>], is_excluded| {
             let bases = list.iter().filter(|base| base.tag == kind);
             bases.map(|base| is_within(kind, name, base.content, is_excluded)).collect::<Vec<_>>()

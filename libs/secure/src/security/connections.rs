@@ -108,7 +108,15 @@ impl Security {
         F: Future<Output = io::Result<TcpStream>>,
     {
         let tls = self.node_tls().ok_or("TLS between nodes needs their authority: give --tls-ca");
-        connect(self.tls(), tls, host, alpn::QUORUMKV, dial).await
+        let stream = connect(self.tls(), tls, host, alpn::QUORUMKV, dial).await?;
+        // A leader opens its connections itself, and would otherwise keep replicating to a revoked node.
+        let (chain, revoked) =
+            (stream.peer_chain(), self.material().map(|it| it.revoked.clone()).unwrap_or_default());
+        if revoked.has_any(chain.iter()) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "its certificate is revoked"));
+        }
+        let revocation = revoked.awaited(chain);
+        Ok(stream.until(revocation))
     }
 
     /// The same to a ZooKeeper server, by `--zookeeper-tls`.

@@ -22,7 +22,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// the removal of a user.
 pub(super) struct Material {
     pub(super) acceptor: Option<Arc<Reloadable<Acceptor>>>,
-    revoked: Revoked,
+    pub(super) revoked: Revoked,
     pub(super) to_nodes: Option<ClientTls>,
     pub(super) to_zookeeper: Option<ClientTls>,
     pub(super) zookeeper_secrets: Option<Reloadable<Vec<Secret>>>,

@@ -96,6 +96,28 @@ async fn a_broken_certificate_holds_up_neither_a_revocation_nor_the_removal_of_a
 }
 
 #[tokio::test]
+async fn a_node_ends_and_opens_no_connection_to_a_revoked_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let [nodes, users] = ["nodes", "users"].map(|name| Pki::new(dir.path(), name, None));
+    let (stolen, list) = (nodes.issue("kv2", YEAR), dir.path().join("revoked.pem"));
+    let follower = Security::open(settings(stolen.clone(), &nodes, &users, &[])).unwrap();
+    let mut settings = settings(nodes.issue("kv1", YEAR), &nodes, &users, &[]);
+    (settings.revocations, settings.may_lack_revocations) = (Some(list.clone()), true);
+    let leader = Security::open(settings).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let open = async || {
+        let dial = || TcpStream::connect(listener.local_addr().unwrap());
+        let accept = async { follower.accept(listener.accept().await.unwrap().0, alpn::QUORUMKV).await };
+        tokio::join!(leader.connect("kv2", dial), accept)
+    };
+    let (opened, _accepted) = open().await;
+    fs::copy(stolen.0, list).unwrap();
+    leader.reload();
+    assert!(opened.unwrap().read_u8().await.unwrap_err().to_string().contains("revoked"));
+    assert!(open().await.0.unwrap_err().to_string().contains("revoked"));
+}
+
+#[tokio::test]
 async fn the_end_of_an_authority_is_announced_unless_it_was_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let [nodes, users] =

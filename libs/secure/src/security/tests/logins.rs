@@ -127,7 +127,8 @@ fn a_long_change_is_recorded_whole_and_a_long_failure_is_not() {
     for succeeded in [true, false] {
         server.audit(Record { event: Event::Change, user: None, address: None, action, succeeded });
     }
-    let read = || fs::read_to_string(dir.path().join("audit")).unwrap();
+    // A line that is being written may end within a character.
+    let read = || String::from_utf8_lossy(&fs::read(dir.path().join("audit")).unwrap()).into_owned();
     while !read().contains("false") {
         server.flush();
     }
