@@ -35,7 +35,9 @@ pub(crate) fn configure(arguments: Vec<OsString>) -> Result<Config, ExitCode> {
     let arguments = arguments.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
     let variables = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
-        .filter(|(name, _)| name.starts_with("ETCD_") || name.starts_with("KVD_"))
+        .filter(|(name, _)| {
+            name.starts_with("ETCD_") || name.starts_with("KVD_") || name == etcd_command::ALLOW_OPEN
+        })
         .map(|(name, value)| Ok((name, text(value)?)))
         .collect::<Result<_, ExitCode>>()?;
     match etcd_command::parse(&arguments, &variables) {

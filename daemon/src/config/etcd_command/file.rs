@@ -34,6 +34,14 @@ fn add(given: &mut Given, key: &str, node: Node) -> Result<(), String> {
         return Ok(());
     }
     let Some((name, kind)) = table::find(&flag_of(key)) else {
+        // Like etcd, kvd could overlook a misplaced restriction, and open the port.
+        let restricts =
+            ["ca-file", "cert-auth", "allowed-", "crl-file"].iter().any(|part| key.contains(part));
+        if restricts && !matches!(&node, Node::Text(text) if text == "false") {
+            return Err(format!(
+                "{key}: etcd has no such key, so this restriction would be ignored: correct its name"
+            ));
+        }
         given.unknown.push(key.to_owned());
         return Ok(());
     };

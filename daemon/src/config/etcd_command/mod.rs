@@ -37,6 +37,7 @@ use quorumkv_server::{COMMIT, VERSION};
 use self::error::{CommandError, ensure, invalid};
 use self::given::{Given, Variables};
 use self::member::{Machine, Member, OWN_DIR};
+pub(crate) use self::root::ALLOW_OPEN;
 use self::table::{Class, GROUPS};
 use self::tls::Side;
 use self::urls::Url;
@@ -112,12 +113,21 @@ fn check_replaced(flags: &Given, variables: &Variables, file: &Given) -> Result<
             variables.get(&given::variable_of("ETCD", flag)).map(|value| environment.set(flag, kind, value));
     }
     for side in [Side::Client, Side::Peer] {
-        for flag in side.demands(flags).chain(side.demands(&environment)) {
-            let is_kept = side.demands(file).any(|kept| kept == flag)
-                || (flag == side.flag("client-cert-auth") && side.requires_certificate(file));
+        let required = side.flag("client-cert-auth");
+        for given in [flags, &environment] {
             let problem =
                 "--config-file replaces all flags and variables: move this restriction into the file";
-            ensure(is_kept, &flag, problem)?;
+            let authority = side.flag("trusted-ca-file");
+            let flag = if given.is_on(&required) { &required } else { &authority };
+            ensure(!side.requires_certificate(given) || side.requires_certificate(file), flag, problem)?;
+            for flag in side.demands(given).filter(|flag| *flag != required) {
+                let kept = file.items(&flag);
+                ensure(
+                    !kept.is_empty() && kept.iter().all(|it| given.items(&flag).contains(it)),
+                    &flag,
+                    problem,
+                )?;
+            }
         }
     }
     Ok(())

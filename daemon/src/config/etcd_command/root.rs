@@ -9,7 +9,7 @@ use super::given::Variables;
 
 const PASSWORD: &str = "ETCD_ROOT_PASSWORD";
 const PASSWORD_FILE: &str = "ETCD_ROOT_PASSWORD_FILE";
-const ALLOW_OPEN: &str = "ALLOW_NONE_AUTHENTICATION";
+pub(crate) const ALLOW_OPEN: &str = "ALLOW_NONE_AUTHENTICATION";
 
 /// The variables of this module that look like those of a flag.
 pub(super) const VARIABLES: [&str; 2] = [PASSWORD, PASSWORD_FILE];

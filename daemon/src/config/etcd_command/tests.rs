@@ -247,6 +247,8 @@ fn a_foreign_or_expanding_file_is_refused() {
         ("name: 'a\n", "line"),
         ("host-whitelist: {a: b}", "no keys"),
         ("peer-transport-security: true", "mapping"),
+        ("peer-transport-security: {peer-client-cert-auth: true}", "correct its name"),
+        ("client-transport-security: {ca-file: a}", "correct its name"),
         (&"- ".repeat(99), "nested"),
         (&format!("k: &a0 x\n{aliases}"), "repetition limit"),
         (&format!("k: &a {}\nl: [{}]", "x".repeat(100_000), "*a,".repeat(11)), "expands"),

@@ -106,14 +106,12 @@ impl JwtClaims {
 
 fn private_key(algorithm: Algorithm, pem: &[u8]) -> Result<EncodingKey, Error> {
     // `openssl ecparam` writes SEC 1, and the library takes only PKCS #8.
+    // Its decoder refuses anything after the key, such as a blank line.
     let text = String::from_utf8_lossy(pem);
+    let text = text.split_inclusive("-----END EC PRIVATE KEY-----").next().unwrap_or_default();
     let pkcs8 = match algorithm {
-        Algorithm::ES256 => {
-            p256::SecretKey::from_sec1_pem(&text).ok().and_then(|key| key.to_pkcs8_der().ok())
-        }
-        Algorithm::ES384 => {
-            p384::SecretKey::from_sec1_pem(&text).ok().and_then(|key| key.to_pkcs8_der().ok())
-        }
+        Algorithm::ES256 => p256::SecretKey::from_sec1_pem(text).ok().and_then(|key| key.to_pkcs8_der().ok()),
+        Algorithm::ES384 => p384::SecretKey::from_sec1_pem(text).ok().and_then(|key| key.to_pkcs8_der().ok()),
         _ => None,
     };
     match (algorithm.family(), pkcs8) {

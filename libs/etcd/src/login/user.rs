@@ -6,15 +6,19 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::access::{AccessTable, Actor, Stamp};
+use quorumkv_protocol::access::{AccessTable, Actor, RowKey, Stamp};
 use quorumkv_secure::scram::{Bcrypt, Hash, Verifier};
 use quorumkv_secure::{Secret, Security, Users};
 
+use super::Origin;
 use super::jwt::JwtClaims;
 use super::token::{self, Presented, Token};
 use crate::port::TokenScheme;
 use crate::status::Status;
 use crate::store::{Accounts, CurrentRights};
+
+const KEYLESS_SERVICES: [&str; 4] =
+    ["/etcdserverpb.Auth/", "/etcdserverpb.Cluster/", "/etcdserverpb.Lease/", "/etcdserverpb.Maintenance/"];
 
 /// A name that was proved. The proof of a token lasts only as long as the user's password.
 #[derive(Debug)]
@@ -42,8 +46,9 @@ struct Known {
     table: Weak<AccessTable>,
     file: Weak<Users>,
     current: CurrentRights,
-    /// See [`auth_revision`]. Only a JSON web token needs it.
+    /// See [`auth_revision`]. Only a JSON web token needs it, and the version of its user's row.
     revision: u64,
+    user_revision: u64,
 }
 
 /// The data against which a user's login is checked.
@@ -108,10 +113,10 @@ impl User {
     pub(crate) fn accept(
         &self,
         accounts: &dyn Accounts,
-        address: SocketAddr,
-        scheme: &TokenScheme,
+        origin: &Origin,
         is_kept: bool,
     ) -> Result<(), Status> {
+        let (address, scheme) = (origin.peer.address(), &origin.peer.rules.tokens);
         let Some((_, proof)) = &self.token else { return Ok(()) };
         let (now, last_use) = (token::now(), self.last_use());
         let idle = now.saturating_sub(last_use);
@@ -126,7 +131,11 @@ impl User {
         if !is_live {
             return Err(Status::INVALID_AUTH_TOKEN);
         }
-        let revision = self.with_known(accounts, address, |known| known.revision)?;
+        // As in etcd, only a call for keys needs the latest revision, so one token can make many changes of users.
+        let is_for_keys = !KEYLESS_SERVICES.iter().any(|service| origin.path.starts_with(service));
+        let revision = self.with_known(accounts, address, |known| {
+            if is_for_keys { known.revision } else { known.user_revision }
+        })?;
         if matches!(proof, Proof::Jwt(claims, _) if claims.revision < revision) {
             return Err(Status::AUTH_OLD_REVISION);
         }
@@ -168,12 +177,13 @@ impl User {
         {
             return Ok(read(known));
         }
-        let mut revision = 0;
+        let (mut revision, mut user_revision) = (0, 0);
         if let Some((_, Proof::Jwt(_, stamp))) = &self.token {
             if !stamp.is_current(&table, &self.name) {
                 return Err(Status::AUTH_OLD_REVISION);
             }
             revision = auth_revision(&table);
+            user_revision = table.version(&RowKey::User(self.name.clone())).get();
         }
         if let Some((_, Proof::Simple(token))) = &self.token {
             let key = table.settings().and_then(|settings| settings.token_key.as_ref());
@@ -190,6 +200,6 @@ impl User {
             *stamp = Some(Stamp::of_token(&table, &self.name));
         }
         let (table, file) = (Arc::downgrade(&table), Arc::downgrade(&file));
-        Ok(read(known.insert(Known { table, file, current, revision })))
+        Ok(read(known.insert(Known { table, file, current, revision, user_revision })))
     }
 }

@@ -36,6 +36,8 @@ fn both_names_print_the_version_and_exit_as_etcd_does() -> Result<()> {
     for (flag, status) in [("-h", 0), ("--proxy=on", 1), ("--config-file=/nowhere", 1), ("--port=1", 2)] {
         assert_eq!(etcd()?.arg(flag).output()?.status.code(), Some(status), "{flag}");
     }
+    let closed = etcd()?.env("ALLOW_NONE_AUTHENTICATION", "no").arg("--data-dir=/proc/none").output()?;
+    ensure!(String::from_utf8(closed.stderr)?.contains("it asks for logins"));
     Ok(())
 }
 

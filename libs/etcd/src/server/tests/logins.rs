@@ -206,10 +206,14 @@ async fn an_expired_token_and_one_of_another_name_are_refused() {
 
 /// Whether a token is accepted on a new connection to a port with this scheme.
 async fn accepts(rig: &Rig, scheme: &TokenScheme, token: &str) -> Result<(), Status> {
+    accepts_at(rig, scheme, token, RangeRequest::PATH).await
+}
+
+async fn accepts_at(rig: &Rig, scheme: &TokenScheme, token: &str, path: &'static str) -> Result<(), Status> {
     let rules = Arc::new(PortRules { tokens: scheme.clone(), ..PortRules::default() });
     let peer = Peer::at_port(([127, 0, 0, 1], 1).into(), None, rules, false);
     let mut call = Call::new(Instant::now() + Duration::from_secs(60));
-    call.origin = Some(Origin::new(peer, "", Audience::Clients, Presented::in_header(token.as_bytes())));
+    call.origin = Some(Origin::new(peer, path, Audience::Clients, Presented::in_header(token.as_bytes())));
     rig.server.service.admit(&call).await
 }
 
@@ -236,6 +240,13 @@ async fn a_json_web_token_ends_with_its_key_or_with_a_change_of_the_users() {
     for token in [jwt(&theirs, revision), sign(&rig, &claims())] {
         assert_eq!(accepts(&rig, &scheme, &token).await, Err(Status::INVALID_AUTH_TOKEN));
     }
+    apply(
+        &rig,
+        &RowChange::Put(Row { version: Version::new(9), created: Version::new(1), record: role(true) }),
+    );
+    let token = jwt(&ours, revision);
+    assert_eq!(accepts(&rig, &scheme, &token).await, Err(Status::AUTH_OLD_REVISION));
+    assert_eq!(accepts_at(&rig, &scheme, &token, AuthUserAddRequest::PATH).await, Ok(()));
 }
 
 #[tokio::test]

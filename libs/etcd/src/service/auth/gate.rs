@@ -64,10 +64,11 @@ impl Service {
 
     async fn admit_origin(&self, call: &Call, origin: &Origin) -> Result<(), Status> {
         // The token may come from a node that is ahead of this one, and has enabled logins.
-        let simple = origin.token.as_ref().filter(|_| !self.has_logins()).map(Presented::parse);
-        if simple.is_some_and(|token| {
-            token.is_none_or(|token| token.claims.version > self.store.position().version)
-        }) {
+        let may_be_ahead = |token: &Presented| match token.parse() {
+            Some(token) => token.claims.version > self.store.position().version,
+            None => matches!(origin.peer.rules.tokens, TokenScheme::Jwt(_)),
+        };
+        if !self.has_logins() && origin.token.as_ref().is_some_and(may_be_ahead) {
             let _ = self.catch_up(call).await;
         }
         if !self.has_logins() {
@@ -106,8 +107,7 @@ impl Service {
         presented: &Presented,
     ) -> Result<Arc<User>, Status> {
         let peer = &origin.peer;
-        let accept =
-            |user: &User, is_kept| user.accept(&*self.accounts, peer.address(), &peer.rules.tokens, is_kept);
+        let accept = |user: &User, is_kept| user.accept(&*self.accounts, origin, is_kept);
         if let Some(user) = peer.remembered(presented) {
             return accept(&user, true).map(|()| user);
         }
@@ -146,11 +146,10 @@ impl Service {
 
     /// Checks the token of a stream for a further request, as that of a new call.
     pub(in crate::service) fn readmit(&self, call: &Call) -> Result<(), Status> {
-        let Some(Origin { peer, user, .. }) = call.origin.as_ref().filter(|_| self.has_logins()) else {
+        let Some(origin) = call.origin.as_ref().filter(|_| self.has_logins()) else {
             return Ok(());
         };
-        user.get()
-            .map_or(Ok(()), |user| user.accept(&*self.accounts, peer.address(), &peer.rules.tokens, true))
+        origin.user.get().map_or(Ok(()), |user| user.accept(&*self.accounts, origin, true))
     }
 
     /// Checks the request of an admitted call.
