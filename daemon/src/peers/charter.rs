@@ -20,13 +20,30 @@ pub(crate) struct Charter {
     members: u64,
 }
 
-/// The charter of each member's last start, with a version that only its own node raises. A member that has never run
+/// The charter of each member's last start with the cluster's settings, with a version that only its own node raises. A member that has never run
 /// with protocol 6 has none.
 pub(crate) type Charters = BTreeMap<NodeId, (u64, Charter)>;
 
 impl Charter {
-    pub(crate) fn of(peers: &PeersConfig) -> Self {
-        Self::new(&peers.token, peers.name.as_deref(), &peers.sorted_addresses())
+    /// The charter of a member that starts with these settings. Those of another cluster change nothing, since an
+    /// operator may start with them once before emptying the directory.
+    pub(crate) fn of(peers: &PeersConfig, node: NodeId, cluster: &Directory) -> Self {
+        Self::new(&peers.token, peers.name.as_deref(), &peers.sorted_addresses()).within(
+            cluster,
+            node,
+            &peers.sorted_addresses(),
+        )
+    }
+
+    pub(super) fn within(self, cluster: &Directory, node: NodeId, listed: &[String]) -> Self {
+        let names_others =
+            cluster.configuration.members().any(|it| it.node != node && listed.contains(&it.address));
+        match (cluster.charters.get(&node), cluster.charters.values().next()) {
+            (Some(&(_, earlier)), _) if earlier.token != self.token || !names_others => earlier,
+            // A member that was added needs no token, and must not lend the cluster its default.
+            (None, Some((_, other))) => Self { token: other.token, ..self },
+            _ => self,
+        }
     }
 
     pub(super) fn new(token: &str, name: Option<&str>, addresses: &[String]) -> Self {
@@ -71,7 +88,7 @@ impl Settings<'_> {
         let lists_only = (0..survey.listed.len()).all(|at| members.members().any(|member| is_at(member, at)));
         is_listed
             && match self.rule {
-                Founding::Never => true,
+                Founding::Never => predecessor.is_none() || (lists_all && lists_only),
                 // With etcd's command line, the state `new` promises the whole list.
                 Founding::Majority => {
                     has_token

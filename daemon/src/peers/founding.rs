@@ -199,9 +199,9 @@ impl Applicant {
         let Some(theirs) = &node.application else {
             return Err(match node.directory {
                 Some(_) if self.rule == Founding::Majority => {
-                    "it is in a cluster with another token or other members, which needs --initial-cluster-state existing"
+                    "it is in a cluster with another token or other members. To join that, add this node with `member add`"
                 }
-                Some(_) => "it is in a cluster with other members than --peers lists",
+                Some(_) => "it is in a cluster with other members than this node lists",
                 None => "it is starting",
             });
         };

@@ -132,8 +132,10 @@ fn an_empty_node_joins_only_the_cluster_that_its_settings_describe() {
         (&[1, 2, 3], Majority, "new", "a", &[1, 2, 3], false),
         (&[1, 2, 3], Majority, "old", "a", &[1, 2, 4], false),
         (&[1, 2, 3], Majority, "old", "a", &[1, 4, 5], false),
-        (&[1, 2, 3], Never, "new", "a", &[1, 2], true),
+        (&[1, 2, 3], Never, "new", "a", &[1, 2, 3], true),
+        (&[1, 2, 3], Never, "new", "a", &[1, 2], false),
         (&[1, 2, 3], Never, "old", "a", &[1, 4, 5], false),
+        (&[1, 2, 3], Never, "old", "a", &[1, 2, 5], false),
         (&[1, 2, 3], All, "old", "a", &[1], false),
         (&[1, 2, 3], All, "old", "a", &[1, 2, 4], false),
         (&[1, 2, 3], All, "old", "a", &[2], true),
@@ -150,6 +152,22 @@ fn an_empty_node_joins_only_the_cluster_that_its_settings_describe() {
             run(&mut [(1, Applicant::new(application, Some(name.into()), rule))], &[running], 0..5);
         let case = format!("{earlier:?} {rule:?} {token} {name} {listed:?}");
         assert_eq!(matches!(decision, Some((_, Decision::Join(_)))), joins, "{case}");
+    }
+}
+
+#[test]
+fn a_start_with_the_settings_of_another_cluster_leaves_the_charter() {
+    let (node, mut cluster) = (NodeId::new(1), Directory::new(CLUSTER, configuration(0, &[1, 2, 3])));
+    let charter = |token, listed: &[u64]| {
+        let listed: Vec<_> = listed.iter().copied().map(address).collect();
+        (Charter::new(token, None, &listed), listed)
+    };
+    let first = charter("old", &[1, 2]).0;
+    cluster.record(node, first);
+    for ((new, listed), counts) in
+        [(charter("new", &[1, 2]), false), (charter("old", &[1]), false), (charter("old", &[1, 2, 3]), true)]
+    {
+        assert_eq!(new.within(&cluster, node, &listed), if counts { new } else { first });
     }
 }
 
