@@ -54,7 +54,7 @@ pub enum Conflict {
     Exists(Bytes),
     /// A lease is renewed only by a user who may write all its keys, so a key outside of its holder's rights ends it.
     #[error(
-        "the key {} has a lease, whose holder loses all its keys unless it may write the new name too",
+        "the key {} would join a lease, whose holder loses all its keys unless it may write that one too",
         shortened(.0, 200)
     )]
     Leased(Bytes),

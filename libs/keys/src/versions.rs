@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorumkv_protocol::history::CommitTime;
 use quorumkv_protocol::range::{KeyValue, Projection, ReadPoint, Span};
 use quorumkv_protocol::transaction::{LeaseUpdate, Step};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{LeaseId, Rejection, Version};
 
 use crate::store::{Store, StoreError, StoreResult, commit_if, has_version, page};
 
@@ -42,6 +42,16 @@ pub async fn replace<S: Store>(
         Step::Update { key: key.clone(), value: Some(value), lease: LeaseUpdate::Keep }
     };
     commit_if(store, vec![has_version(key, expected)], vec![step]).await
+}
+
+/// The lease that [`put_back`] would give a key which has the lease `now`.
+pub async fn lease_after_put_back<S: Store>(
+    store: &S,
+    old: &KeyValue,
+    now: Option<LeaseId>,
+) -> StoreResult<Option<LeaseId>, S> {
+    let Some(lease) = old.lease else { return Ok(None) };
+    Ok(store.ttl(lease).await?.map(|_| lease).or(now))
 }
 
 /// Gives a key the value and the lease of an `old` version, if it has the `expected` one. Also returns whether that

@@ -6,6 +6,7 @@ use std::io::{self, BufRead};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use quorumkv_protocol::Limit;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -203,6 +204,12 @@ pub(crate) fn parse_with<V: DeserializeOwned>(text: &[u8]) -> Result<(Record, Op
     if key.is_empty() {
         return Err("the key is empty".to_owned());
     }
+    if ttl_ms.is_some_and(|ttl| ttl < Limit::MinTtl.value()) {
+        return Err(format!(
+            "ttl_ms is below {}: leave it out for a key that does not expire",
+            Limit::MinTtl.value()
+        ));
+    }
     Ok((Record { ttl_ms, ..Record::new(key, part("value", value, value_base64)?) }, version))
 }
 
@@ -364,8 +371,6 @@ mod tests {
 
     #[test]
     fn the_line_of_any_value_can_be_read_again() {
-        use quorumkv_protocol::Limit;
-
         assert!(format(b"k", &vec![0; MAX_VALUE_BYTES + 1]).len() < 2 * MAX_VALUE_BYTES);
         let value = (6 * Limit::ValueBytes.value()).max(Limit::LargeValueBytes.value().div_ceil(3) * 4);
         assert!(value + 6 * Limit::KeyBytes.value() + 1024 < MAX_RECORD);

@@ -242,6 +242,9 @@ impl Pages<'_> {
         let ttl = async |lease| {
             let ask = |client: Client| async move { client.time_to_live(lease).await };
             let status = transfer::request(self.client, self.timeout, ask).await?;
+            if status.is_none() {
+                warn(&format!("lease {lease} has ended during the export, so its keys get the shortest TTL"));
+            }
             Ok((lease, status.map_or(Limit::MinTtl.value(), |status| status.ttl_ms)))
         };
         let leases: BTreeSet<_> = items.iter().filter_map(|item| item.lease).collect();

@@ -34,12 +34,12 @@ pub(crate) enum KeyCommand {
     #[command(
         alias = "copy",
         after_help = "Examples:\n  kvctl cp config config.old\n  kvctl cp --prefix staging/ live/ --overwrite --dry-run\n\n\
-            A destination gets the lease of its source, and expires with it. A key that is overwritten loses its own lease."
+            The copy of a leased key gets a lease of its own, with the same TTL. A key that is overwritten loses its own lease."
     )]
     Cp(copy::CopyArguments),
     /// Rename a key or a prefix atomically
     #[command(aliases = ["rename", "move"], after_help = "Examples:\n  kvctl mv draft final\n  kvctl mv --prefix user/ customer/ --dry-run\n\n\
-        A destination gets the lease of its source, and expires with it. A key that is overwritten loses its own lease.")]
+        A renamed key keeps its lease. A key that is overwritten loses its own lease.")]
     Mv(copy::CopyArguments),
     /// Edit a value in $VISUAL or $EDITOR, and save it unless the key has changed meanwhile
     #[command(

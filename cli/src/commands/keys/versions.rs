@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::Args;
 use quorumkv_client::{EventKind, KeyValue, LeaseId, Version};
-use quorumkv_keys::versions::{put_back, time_text, value_at};
+use quorumkv_keys::store::Conflict;
+use quorumkv_keys::versions::{lease_after_put_back, put_back, time_text, value_at};
 use quorumkv_values::difference::{self, Change, Line};
 use serde_json::json;
 
@@ -35,6 +36,9 @@ pub(crate) struct RevertArguments {
     /// The version whose value to put back [default: that of the previous value]
     #[arg(value_name = "VERSION")]
     to: Option<u64>,
+    /// With a login: give the key the lease of that version. Its holder must have the right to write the key
+    #[arg(long)]
+    keep_leases: bool,
     /// Only print the differences that it would make
     #[arg(long)]
     dry_run: bool,
@@ -70,9 +74,15 @@ pub(super) async fn revert(
     let Some(old) = earlier(store, &key, arguments.to, current.as_ref()).await? else {
         return Err(absent(&key, "that version"));
     };
-    let (lease, now) = (old.lease, current.as_ref().and_then(|item| item.lease));
+    let now = current.as_ref().and_then(|item| item.lease);
+    let lease = lease_after_put_back(store, &old, now).await?;
+    if lease.is_some() && lease != now && !arguments.keep_leases && store.0.whoami().await?.name.is_some() {
+        return Err(Conflict::Leased(key).into());
+    }
     if arguments.dry_run {
-        if lease != now {
+        if lease != old.lease {
+            warn(&format!("the lease of that version has ended, so {} would {}", name(&key), lifetime(now)));
+        } else if lease != now {
             warn(&format!("{} would {}, as at that version", name(&key), lifetime(lease)));
         }
         store.require_write(&key).await?;

@@ -9,13 +9,14 @@ use percent_encoding::percent_decode;
 use quorumkv_console::format::grouped;
 use quorumkv_console::frame::Live;
 use quorumkv_console::query::encode;
-use quorumkv_keys::versions::{put_back, value_at};
+use quorumkv_keys::store::Conflict;
+use quorumkv_keys::versions::{lease_after_put_back, put_back, value_at};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::KeyValue;
 
 use super::{difference, key_link, key_page};
 use crate::console::client::ConsoleClient;
-use crate::console::page::{Outcome, Page};
+use crate::console::page::{Outcome, Page, sentence};
 use crate::console::store::is_applied;
 
 pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
@@ -46,6 +47,13 @@ pub(in crate::console) async fn revert_form(Extension(client): Extension<Console
 pub(in crate::console) async fn revert(Extension(client): Extension<ConsoleClient>) -> Outcome<Redirect> {
     let outcome = async {
         let (old, seen) = (old_value(&client).await?, version(&client, "version")?.unwrap_or_default());
+        let now = client.get(&old.key).await?.and_then(|item| item.lease);
+        let lease = lease_after_put_back(&client, &old, now).await?;
+        if lease.is_some() && lease != now && client.name().is_some() {
+            let conflict = sentence(&Conflict::Leased(old.key).to_string());
+            let text = format!("{conflict} If it may, use kvctl revert --keep-leases.");
+            return Err(Page::problem(StatusCode::CONFLICT, &text));
+        }
         if is_applied(put_back(&client, old.clone(), seen).await.map(|(version, _)| version))? {
             return Ok(Redirect::to(&key_link("/history", &old.key).to_string()));
         }

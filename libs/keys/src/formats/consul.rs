@@ -86,5 +86,6 @@ impl Array {
 }
 
 fn decoded(record: &Record) -> Option<bytes::Bytes> {
-    from_base64(str::from_utf8(&record.value).ok()?).ok()
+    // `base64` wraps its lines, and Consul's decoder accepts that.
+    from_base64(&str::from_utf8(&record.value).ok()?.replace(['\r', '\n'], "")).ok()
 }

@@ -8,17 +8,24 @@ use super::Warn;
 /// The kinds that were reported. Each is reported at its first key, before that is written.
 pub struct Omissions {
     reported: Vec<Omission>,
+    has_reported_ttl: bool,
     warn: Warn,
 }
 
 impl Omissions {
     /// Reports to `warn`.
     pub fn new(warn: Warn) -> Self {
-        Self { reported: Vec::new(), warn }
+        Self { reported: Vec::new(), has_reported_ttl: false, warn }
     }
 
     /// Warns of each kind that this record is the first to have.
     pub fn report(&mut self, record: &Record) {
+        if record.ttl_ms.is_some() && !std::mem::replace(&mut self.has_reported_ttl, true) {
+            (self.warn)(&format!(
+                "{} is the first key with ttl_ms: such keys get new leases, which nobody renews",
+                shortened(&record.key, 200)
+            ));
+        }
         for &omission in &record.omitted {
             if !self.reported.contains(&omission) {
                 self.reported.push(omission);

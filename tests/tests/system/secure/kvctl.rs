@@ -185,6 +185,14 @@ async fn previews_check_the_right_to_write(shell: &Shell, cluster: &Cluster) -> 
     for line in ["history on", "put shared/k 1", "put shared/k 2"] {
         shell.run(cluster, ADMIN, line, 0).await?;
     }
+    for (line, code) in [
+        ("put app/r 1 --ttl 10min", 0),
+        ("put app/r 2", 0),
+        ("revert app/r", 4),
+        ("revert app/r --keep-leases", 0),
+    ] {
+        shell.run(cluster, web, line, code).await?;
+    }
     shell.run(cluster, web, "cp shared/k app/copy --dry-run", 0).await?;
     for (line, code) in [
         ("mv shared/k app/copy", 8),
