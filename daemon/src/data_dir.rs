@@ -15,6 +15,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorumkv_node::starts::StartsFile;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 pub use quorumkv_server::data_dir::DataDirError;
@@ -32,9 +33,6 @@ const REMOVED: &str = "removed";
 
 /// The name prefix of directories with damaged data.
 const DAMAGED_PREFIX: &str = "damaged-";
-
-/// Follows the number of starts if the directory was found to be an older copy.
-pub(crate) const OLDER_COPY: &str = "older-copy";
 
 /// The version of the directory's layout.
 const FORMAT: u32 = 1;
@@ -141,7 +139,7 @@ impl DataDir {
 
     /// Whether the node is known to have promised more than this directory says.
     pub(crate) fn is_older_copy(&self) -> bool {
-        fs::read_to_string(self.starts()).is_ok_and(|text| text.trim_end().ends_with(OLDER_COPY))
+        StartsFile(self.starts()).is_marked()
     }
 
     /// Records durably that this node was removed from its cluster.

@@ -129,6 +129,12 @@ impl Cluster {
         broker.process.spawn(command.arg("--data-dir").arg(data))
     }
 
+    /// Gives a broker another peer port for its next start.
+    pub fn move_peer_port(&mut self, at: usize) -> Result<()> {
+        self.brokers[at].peers = ReservedPort::reserve()?;
+        Ok(())
+    }
+
     /// Waits for a broker that is expected to exit with a failure.
     pub fn wait_failed(&self, at: usize) -> Result<()> {
         let process = &self.brokers[at].process;

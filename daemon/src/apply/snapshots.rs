@@ -1,9 +1,6 @@
 //! Sends this node's state to replicas that are too far behind for the log.
-//!
-//! A replica repeats a request that is not answered within half a second, which a cold state or a slow link can exceed
-//! with every chunk. The repetitions must neither add work nor restart the transfer.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,16 +21,14 @@ const MIN_CHUNK_BYTES: usize = 16 << 10;
 /// Chunks shrink until they are read within this time, since a candidate abandons a source that is silent for longer.
 const CHUNK_TIME: Duration = Duration::from_millis(500);
 
-/// For this long, a request that names no snapshot, or another one, is taken for a late repetition.
-const REPETITIONS_WITHIN: Duration = Duration::from_secs(10);
-
 /// A snapshot that was not used for this long is dropped, because it keeps replaced values on the disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A replica that has not asked for a chunk within this time is not making progress.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
+/// A replica for which no chunk was read within this time is not making progress. The slowest link takes 17 s for those
+/// in flight.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(20);
 
-/// The maximum pause before a chunk is sent. Replicas repeat their request only after several times as long.
+/// The maximum pause before a chunk is sent.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// One open snapshot for each replica that is being restored.
@@ -42,34 +37,11 @@ pub(crate) struct SnapshotServer {
     state: State,
     load: Arc<Load>,
     open: Arc<Mutex<HashMap<NodeId, Open>>>,
-    /// The replicas for which a chunk is being read.
-    busy: Arc<Mutex<HashSet<NodeId>>>,
-}
-
-/// The right to read the next chunk for a replica.
-#[derive(Debug)]
-pub(crate) struct ChunkPermit {
-    server: SnapshotServer,
-    node: NodeId,
-}
-
-impl ChunkPermit {
-    /// See [`SnapshotServer::chunk`]. The permit ends before the replica can ask for the next chunk.
-    pub(crate) fn read(self, resume: Option<&SnapshotPosition>) -> Result<SnapshotChunk, ServeError> {
-        self.server.chunk(self.node, resume)
-    }
-}
-
-impl Drop for ChunkPermit {
-    fn drop(&mut self) {
-        self.server.busy.lock().remove(&self.node);
-    }
 }
 
 #[derive(Clone, Debug)]
 struct Open {
     source: Arc<SnapshotSource>,
-    opened: Instant,
     /// Whether its end was sent.
     is_finished: bool,
     chunk_bytes: usize,
@@ -105,13 +77,7 @@ impl ServeError {
 
 impl SnapshotServer {
     pub(crate) fn new(state: State, load: Arc<Load>) -> Self {
-        Self { state, load, open: Arc::default(), busy: Arc::default() }
-    }
-
-    /// A permit, unless the replica's last request is still being served.
-    pub(crate) fn permit(&self, node: NodeId) -> Option<ChunkPermit> {
-        let is_free = self.busy.lock().insert(node);
-        is_free.then(|| ChunkPermit { server: self.clone(), node })
+        Self { state, load, open: Arc::default() }
     }
 
     /// The chunk at `resume`, if this node still holds that snapshot for the replica; otherwise the first
@@ -120,15 +86,15 @@ impl SnapshotServer {
     /// While this node leads and clients write or read, it pauses before each chunk for as long as the chunk
     /// before took. So the restore gets half of the time, and the clients get the other half of the disks and
     /// processors. There is no pause for a replica that needs the state in order to lead.
-    fn chunk(&self, node: NodeId, resume: Option<&SnapshotPosition>) -> Result<SnapshotChunk, ServeError> {
+    pub(crate) fn chunk(
+        &self,
+        node: NodeId,
+        resume: Option<&SnapshotPosition>,
+    ) -> Result<SnapshotChunk, ServeError> {
         let held = self.held(node);
         let (mut snapshot, cursor) = match (held, resume) {
             (Some(held), Some(resume)) if held.source.identity() == resume.snapshot => {
                 (held, resume.cursor.clone())
-            }
-            // With two requests in flight, each new snapshot would void the other request, forever.
-            (Some(held), _) if !held.is_finished && held.opened.elapsed() < REPETITIONS_WITHIN => {
-                (Open { sent: 0, ..held }, Bytes::new())
             }
             (held, _) => {
                 (self.open_snapshot(held.map_or(MAX_CHUNK_BYTES, |held| held.chunk_bytes))?, Bytes::new())
@@ -155,7 +121,6 @@ impl SnapshotServer {
         })?;
         Ok(Open {
             source: Arc::new(source),
-            opened: Instant::now(),
             is_finished: false,
             chunk_bytes,
             used: Instant::now(),

@@ -1,5 +1,3 @@
-use std::collections::VecDeque;
-
 use quorumkv_disks::faulty::Disk;
 use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation};
 use quorumkv_protocol::{EntryId, Epoch};
@@ -35,11 +33,11 @@ fn server_of(entries: u64) -> (SnapshotServer, tempfile::TempDir) {
 }
 
 #[test]
-fn a_restore_under_writes_ends_although_its_first_request_was_repeated() {
+fn a_restore_under_writes_ends() {
     let (server, _dir) = server_of(25);
-    let mut requests = VecDeque::from([None, None]);
+    let mut resume = None;
     for version in 26..300 {
-        let chunk = server.chunk(REPLICA, requests.pop_front().flatten().as_ref()).expect("a chunk");
+        let chunk = server.chunk(REPLICA, resume.as_ref()).expect("a chunk");
         put_until(&server.state, version);
         let Some(cursor) = chunk.next else {
             let next = server.chunk(REPLICA, None).expect("a chunk");
@@ -49,7 +47,7 @@ fn a_restore_under_writes_ends_although_its_first_request_was_repeated() {
                 "the next restore gets a new snapshot"
             );
         };
-        requests.push_back(Some(SnapshotPosition { cursor, ..chunk.position }));
+        resume = Some(SnapshotPosition { cursor, ..chunk.position });
     }
     panic!("the restore keeps beginning again");
 }
@@ -86,16 +84,6 @@ fn a_snapshot_of_a_replaced_state_is_not_served() {
 
     let next = server.chunk(REPLICA, Some(&resume)).expect("a chunk");
     assert_eq!(next.position, SnapshotPosition { snapshot: id_at(16), cursor: Bytes::new() });
-}
-
-#[test]
-fn one_chunk_at_a_time_is_read_for_each_replica() {
-    let (server, _dir) = server_of(1);
-    let first = server.permit(REPLICA).expect("a permit");
-    assert!(server.permit(REPLICA).is_none() && server.permit(REPLICA).is_none());
-    assert!(server.permit(NodeId::new(8)).is_some());
-    first.read(None).expect("a chunk");
-    assert!(server.permit(REPLICA).is_some());
 }
 
 #[test]

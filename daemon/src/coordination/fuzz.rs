@@ -2,10 +2,11 @@
 
 use quorumkv_fuzzing::{Case, fuzz, texts};
 
+use super::Starts;
 use super::candidates::Candidate;
 use super::client_urls::ClientUrl;
 use super::epochs::parse_epoch;
-use super::registry::{Starts, parse_id};
+use super::registry::parse_id;
 
 /// The accepted text is the number in decimal digits; zeros before it and white space around it change
 /// nothing.

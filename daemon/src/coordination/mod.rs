@@ -41,10 +41,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub use client_urls::ClientUrl;
 pub use epochs::AllocateEpochError;
+pub use quorumkv_node::starts::Starts;
 pub use quorumkv_zookeeper::{
     ConnectString, ConnectStringError, DEFAULT_PORT, DEFAULT_ROOT, HostPort, HostPortError,
 };
-pub use registry::{Members, PeerRegistry, RegistryError, Starts};
+pub use registry::{Members, PeerRegistry, RegistryError};
 
 use candidates::Listing;
 use epochs::Epochs;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::Coordinator;
 use super::HostPort;
-use super::epochs::parse_epoch;
+use quorumkv_node::starts::Starts;
 use quorumkv_zookeeper::backoff;
 use quorumkv_zookeeper::{OperationError, Session};
 
@@ -63,36 +62,6 @@ pub trait PeerRegistry: std::fmt::Debug + Send + Sync {
 
     /// Raises this node's start counter.
     fn store_starts(&self, starts: Starts);
-}
-
-/// A node's start counter, as stored in ZooKeeper. A later one is greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Starts {
-    /// A number that grows with each start and stop of the node, and while it runs.
-    pub count: u64,
-    /// Whether the last start was with an older copy of the node's directory, which had a lower number.
-    pub with_copy: bool,
-}
-
-impl Starts {
-    const WITH_COPY: &str = "copy";
-
-    pub(super) fn parse(text: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(text).ok()?.trim();
-        let (count, with_copy) = match text.split_once(' ') {
-            None => (text, false),
-            Some((count, Self::WITH_COPY)) => (count, true),
-            Some(_) => return None,
-        };
-        Some(Self { count: parse_epoch(count.as_bytes())?, with_copy })
-    }
-}
-
-impl std::fmt::Display for Starts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}", self.count)?;
-        if self.with_copy { write!(f, " {}", Self::WITH_COPY) } else { Ok(()) }
-    }
 }
 
 /// Executes the operations of the handle on the task's current session.
@@ -353,17 +322,6 @@ pub(super) fn parse_id(name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn starts_are_read_as_they_are_written() {
-        for starts in [Starts { count: 1, with_copy: false }, Starts { count: 17, with_copy: true }] {
-            assert_eq!(Starts::parse(starts.to_string().as_bytes()), Some(starts));
-        }
-        assert_eq!(Starts::parse(b"3\n"), Some(Starts { count: 3, with_copy: false }));
-        for bad in [&b""[..], b"x", b"3 times", b" copy", b"3 copy copy", b"\xff"] {
-            assert_eq!(Starts::parse(bad), None, "{bad:?}");
-        }
-    }
 
     #[test]
     fn member_names_are_sixteen_hex_digits() {

@@ -9,7 +9,7 @@ use quorumkv_node::PeerEvent;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::peer::Digest;
+use quorumkv_protocol::peer::{Digest, SnapshotChunk};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
 use quorumkv_state::{Scrub, Scrubbed, Shortage, View};
@@ -90,6 +90,8 @@ pub(crate) enum Done {
     Scrubbed(Box<ScrubReport>),
     /// Entries were read from the log.
     LogRead { read: LogRead, entries: Vec<Arc<Entry>> },
+    /// A chunk of a snapshot was read for a replica, or cannot be.
+    ChunkRead { to: NodeId, chunk: Option<SnapshotChunk> },
     /// A chunk of a snapshot was stored.
     ChunkWritten { snapshot: EntryId, next: Option<Bytes> },
     /// A chunk of a snapshot could not be stored.

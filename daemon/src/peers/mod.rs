@@ -27,7 +27,6 @@ mod registry;
 mod tests;
 
 pub(crate) use announcement::Announcement;
-pub(crate) use charter::Charter;
 pub(crate) use directory::{Directory, Registration};
 pub(crate) use founding::{Applicant, Application, Decision, EtcdData};
 pub(crate) use mesh::Mesh;

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::charter::{Charter, Charters};
 use super::directory::{Directory, Registration};
 use super::mesh::Mesh;
+use crate::config::PeersConfig;
 use crate::coordination::{Members, PeerRegistry, Starts};
 use crate::data_dir::{Membership, encode_membership};
 
@@ -25,10 +26,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Mesh {
     /// Makes this node part of a cluster. From now on, the directory is kept in `file`.
-    pub(crate) fn enter(self: &Arc<Self>, mut directory: Directory, charter: Charter, file: PathBuf) {
+    pub(crate) fn enter(self: &Arc<Self>, mut directory: Directory, peers: &PeersConfig, file: PathBuf) {
         if let Some(stored) = read(&file) {
             directory.merge(&stored);
         }
+        let charter = Charter::of(peers, self.node.id, &directory);
         directory.record(self.node.id, charter);
         self.change(|participant| {
             participant.charter = Some(charter);

@@ -1,20 +1,13 @@
-//! Detects a data directory that is older than the node's promises: a backup, or a snapshot of a disk, that
-//! was put back.
-//!
-//! Such a node does not know its latest votes. With its help, a majority could be found that lacks an
-//! acknowledged write. So there is a number beside the log and in ZooKeeper, which grows with each start and
-//! each stop, and every minute in between. A directory with a lower number than ZooKeeper's is an older copy,
-//! and counts as a lost disk. A copy that was made less than a minute before the process was killed looks
-//! like the original, and is not detected.
+//! Compares a node's [start counter](quorumkv_node::starts) with that in ZooKeeper. A directory with a lower number is an
+//! older copy, and counts as a lost disk.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorumkv_node::starts::{COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
-use quorumkv_server::data_dir::write_atomic;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -22,22 +15,13 @@ use tokio_util::sync::CancellationToken;
 use super::bootstrap::{PAUSE, ZOOKEEPER_TIMEOUT, retry};
 use super::{address, rejoin};
 use crate::coordination::{Coordinator, Starts};
-use crate::data_dir::{OLDER_COPY, decode_membership};
+use crate::data_dir::decode_membership;
 use crate::fatal::die;
 use crate::node::unstarted::is_unstarted;
 use crate::node::{Leadership, Node};
 
 /// A leader is asked only after this time, so that ZooKeeper is heard first if both are there.
 const ZOOKEEPER_HEAD_START: Duration = Duration::from_secs(2);
-
-/// A node that finds neither ZooKeeper nor a leader continues after this time, because reads need neither.
-const MAX_WAIT: Duration = Duration::from_secs(30);
-
-/// How often the number grows while the node runs.
-const COUNT_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The maximum time for which a node that stops waits for ZooKeeper.
-const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of checking a node's directory, if the node may continue.
 #[derive(PartialEq, Eq, Debug)]
@@ -52,25 +36,13 @@ pub(super) enum DirectoryCheck {
     RunsAt(String),
 }
 
-/// ZooKeeper's verdict on a start.
-#[derive(Clone, Copy, Debug)]
-enum StartVerdict {
-    /// It was counted with this number, and the directory is the latest.
-    Latest(u64),
-    /// It was counted with this number. The node has already continued from an older copy, because all voters
-    /// had one, and there was no leader since.
-    OnlyCopies(u64),
-    /// It was not counted, because ZooKeeper has this higher number.
-    Older(u64),
-}
-
 /// Counts a node's starts, in its directory and in ZooKeeper.
 #[derive(Clone, Debug)]
 pub(super) struct StartCounter {
     pub(super) node: NodeId,
     pub(super) cluster: ClusterId,
     /// The file in the node's directory.
-    pub(super) file: PathBuf,
+    pub(super) file: StartsFile,
     pub(super) coordinator: Coordinator,
     /// The number in the directory, from the moment on at which it may grow.
     pub(super) number: Arc<AtomicU64>,
@@ -111,7 +83,7 @@ pub(super) async fn check(
             StartVerdict::OnlyCopies(count) => counter.resume_from_copies(node, count),
             StartVerdict::Older(known) => counter.wait_for_others(node, known).await,
         },
-        _ = timeout(MAX_WAIT, led), if !counter.is_known_outdated => {
+        _ = timeout(MAX_START_DELAY, led), if !counter.is_known_outdated => {
             tracing::warn!("cannot confirm with ZooKeeper that the data directory is the latest: continuing, and retrying in the background");
             let (node, counter) = (Arc::clone(node), counter.clone());
             node.tasks.clone().spawn(async move { counter.count_late(&node).await });
@@ -123,28 +95,21 @@ pub(super) async fn check(
 impl StartCounter {
     /// Counts this start, unless ZooKeeper has a higher number than the directory.
     async fn count(&self) -> StartVerdict {
-        let ours = self.read();
+        let ours = self.file.read();
         let known = retry(|| self.coordinator.starts(self.node.get(), ZOOKEEPER_TIMEOUT)).await;
-        let (known, with_copy) = known.map_or((0, false), |known| (known.count, known.with_copy));
-        if known > ours {
-            return StartVerdict::Older(known);
+        let verdict = known.unwrap_or_default().judge(ours);
+        match verdict {
+            StartVerdict::Latest(count) => self.count_start(Starts::at(count)).await,
+            StartVerdict::OnlyCopies(count) => self.count_start(Starts { count, with_copy: true }).await,
+            StartVerdict::Older(_) => {}
         }
-        let count = ours.saturating_add(1);
-        self.count_start(Starts { count, with_copy }).await;
-        if with_copy { StartVerdict::OnlyCopies(count) } else { StartVerdict::Latest(count) }
-    }
-
-    /// The number in the directory. 0 if there was never one, or if the file cannot be read.
-    fn read(&self) -> u64 {
-        let text = std::fs::read_to_string(&self.file).unwrap_or_default();
-        text.split_whitespace().next().and_then(|count| count.parse().ok()).unwrap_or_default()
+        verdict
     }
 
     /// Records in the directory that it is an older copy. `kvd recover` needs to know that.
     fn mark(&self) {
-        let text = format!("{} {OLDER_COPY}\n", self.read());
-        if let Err(error) = write_atomic(&self.file, text.as_bytes()) {
-            tracing::warn!("cannot mark {} as an older copy: {error}", self.file.display());
+        if let Err(error) = self.file.mark() {
+            tracing::warn!("cannot mark {} as an older copy: {error}", self.file.0.display());
         }
     }
 
@@ -152,12 +117,12 @@ impl StartCounter {
     /// knows of one start too many, which is harmless. If the directory has no space for it, the start is not
     /// counted at all.
     async fn count_start(&self, starts: Starts) {
-        match write_atomic(&self.file, format!("{}\n", starts.count).as_bytes()) {
+        match self.file.write(starts.count) {
             Ok(()) => self.store_in_zookeeper(starts).await,
             Err(error) if quorumkv_wal::is_out_of_space(&error) => {
-                tracing::warn!("no space to write {}: this start is not counted", self.file.display());
+                tracing::warn!("no space to write {}: this start is not counted", self.file.0.display());
             }
-            Err(error) => die(&format!("cannot write {}: {error}", self.file.display())),
+            Err(error) => die(&format!("cannot write {}: {error}", self.file.0.display())),
         }
     }
 
@@ -167,7 +132,7 @@ impl StartCounter {
 
     /// Describes a directory that knows of fewer starts than ZooKeeper, for display.
     fn describe(&self, known: u64) -> String {
-        let ours = self.read();
+        let ours = self.file.read();
         format!("the data directory is an older copy: it has the number {ours}, and the latest {known}")
     }
 
@@ -274,17 +239,17 @@ impl StartCounter {
             return;
         }
         let (file, next) = (self.file.clone(), count.saturating_add(1));
-        let written = spawn_blocking(move || write_atomic(&file, format!("{next}\n").as_bytes())).await;
+        let written = spawn_blocking(move || file.write(next)).await;
         match written.expect("writing a file does not panic") {
             Ok(()) => {
                 self.number.fetch_max(next, Ordering::Relaxed);
                 let starts = Starts { count: next, with_copy: false };
                 let told = self.coordinator.store_starts(self.node.get(), starts, ZOOKEEPER_TIMEOUT);
-                if !matches!(timeout(MAX_DELAY, told).await, Ok(Ok(()))) {
+                if !matches!(timeout(MAX_STOP_DELAY, told).await, Ok(Ok(()))) {
                     tracing::debug!("cannot store the start counter in ZooKeeper");
                 }
             }
-            Err(error) => tracing::debug!("cannot write {}: {error}", self.file.display()),
+            Err(error) => tracing::debug!("cannot write {}: {error}", self.file.0.display()),
         }
     }
 

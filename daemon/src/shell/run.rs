@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_kv::Keyed;
+use quorumkv_node::starts::StartsFile;
 use quorumkv_node::{Dialer, Links, Routes, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role, VERSIONS};
@@ -309,7 +310,7 @@ impl Start {
         let counter = StartCounter {
             node: self.node.id,
             cluster: owner.cluster,
-            file: self.data_dir.starts(),
+            file: StartsFile(self.data_dir.starts()),
             coordinator: coordinator.clone(),
             is_known_outdated: self.is_known_outdated,
             number: Arc::default(),

@@ -366,6 +366,10 @@ mutants! {
     EmptyServersKeepWaiting,
     /// A keeper that is down counts as one without data.
     SilentServerIsEmpty,
+    /// An older copy of a directory votes.
+    OlderCopyVotes,
+    /// The only voter of a list of three acknowledges writes.
+    SoleVoterServes,
 
     // Clusters of brokers (docs/brokerd/design.md).
     /// Records are acknowledged when the leader has them.
@@ -480,6 +484,10 @@ mutants! {
     DeadHolderAwaited,
 
     // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
+    /// A chunk that is still on its way is sent again.
+    SlowChunksRepeated,
+    /// An append that is still on its way is sent again.
+    SlowAppendsRepeated,
     /// The check of a lease's keys stays valid after another key was attached.
     LeaseCheckKept,
     /// A follower accepts an append after an entry that differs from its committed one.

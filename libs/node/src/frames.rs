@@ -223,6 +223,8 @@ impl Reader {
                 return Err(ConnectionError::Closed);
             }
             if let (Some(liveness), Some(_)) = (&mut self.liveness, announced) {
+                // A member's frame may take any time on a slow link, as long as it advances.
+                self.begun = None;
                 liveness.heard();
             }
         }

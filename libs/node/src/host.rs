@@ -1,7 +1,6 @@
 //! The IO of a driver in a server: its clock, its links to the other members, and its background tasks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Instant;
 
 use quorumkv_driver::{AppliedMembers, Driver, ReplicaInput, StateMachine};
@@ -147,10 +146,9 @@ impl<S: StateMachine> ReplicaHost<S> {
         snapshots: T,
         done: mpsc::Sender<TaskResult<S::Payload, T::Installed>>,
     ) {
-        let routes = Arc::clone(&self.peers.routes);
         let writes_chunk = matches!(task, Task::WriteChunk(_));
         // The owner may have stopped.
-        let job = move || drop(done.blocking_send(perform(task, &log, &snapshots, &routes)));
+        let job = move || drop(done.blocking_send(perform(task, &log, &snapshots)));
         if writes_chunk {
             self.peers.tasks.spawn_blocking(self.chunk_writes.append(job));
         } else {

@@ -15,6 +15,7 @@ pub mod log;
 pub mod routes;
 mod sequence;
 pub mod snapshots;
+pub mod starts;
 pub mod traffic;
 
 pub use address_book::AddressBook;

@@ -5,13 +5,12 @@ use std::io;
 
 use bytes::Bytes;
 use quorumkv_protocol::entry::Payload;
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId};
-use quorumkv_replica::{Input, Outgoing, Task};
+use quorumkv_replica::{Input, Task};
 use quorumkv_wal as wal;
 
 use crate::log::read_for_peer;
-use crate::routes::Routes;
 
 /// A server's snapshot files. All methods block.
 pub trait Snapshots: Send + 'static {
@@ -52,8 +51,8 @@ pub enum Unavailable {
 pub enum TaskResult<P: Payload, I> {
     /// An input for the replica.
     Input(Input<P, Infallible>),
-    /// A peer's request for a chunk was answered.
-    Served(Result<(), Unavailable>),
+    /// The result of [`Snapshots::read_chunk`] for this peer, which the replica awaits as [`Input::ChunkRead`].
+    Chunk(NodeId, Result<SnapshotChunk, Unavailable>),
     /// The result of [`Snapshots::install`].
     Installed(EntryId, Result<I, String>),
 }
@@ -62,21 +61,13 @@ pub(crate) fn perform<P: Payload, T: Snapshots>(
     task: Task,
     log: &wal::Reader,
     snapshots: &T,
-    routes: &Routes<P>,
 ) -> TaskResult<P, T::Installed> {
     match task {
         Task::ReadLog(read) => {
             let entries = read_for_peer(log, &read);
             TaskResult::Input(Input::LogRead { read, entries })
         }
-        Task::ServeChunk { to, correlation, epoch, resume } => {
-            let (reply, served) = match snapshots.read_chunk(to, resume.as_ref()) {
-                Ok(chunk) => (PropagateReply::Chunk { epoch, chunk }, Ok(())),
-                Err(cause) => (PropagateReply::Unavailable { epoch }, Err(cause)),
-            };
-            routes.send(Outgoing { to, envelope: PeerEnvelope { correlation, body: reply.into() } });
-            TaskResult::Served(served)
-        }
+        Task::ReadChunk { to, resume } => TaskResult::Chunk(to, snapshots.read_chunk(to, resume.as_ref())),
         Task::WriteChunk(chunk) => {
             let snapshot = chunk.position.snapshot;
             TaskResult::Input(match snapshots.write_chunk(chunk) {

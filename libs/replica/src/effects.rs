@@ -148,15 +148,10 @@ impl Reply {
 pub enum Task {
     /// Read entries from the log on disk and report [`Input::LogRead`](crate::Input::LogRead).
     ReadLog(LogRead),
-    /// Read a chunk of the state and send it as
-    /// [`PropagateReply::Chunk`](quorumkv_protocol::peer::PropagateReply).
-    ServeChunk {
-        /// The requesting node.
+    /// Read a chunk of the state, and report [`Input::ChunkRead`](crate::Input::ChunkRead) exactly once.
+    ReadChunk {
+        /// The node that gets it.
         to: NodeId,
-        /// The correlation of its request.
-        correlation: u64,
-        /// The epoch of its request.
-        epoch: Epoch,
         /// Where to resume; `None` starts a new snapshot.
         resume: Option<SnapshotPosition>,
     },

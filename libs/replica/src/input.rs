@@ -9,7 +9,7 @@ use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::ChangeRequest;
 use quorumkv_protocol::mutation::{MAX_EFFECTS, Mutation};
-use quorumkv_protocol::peer::{Digest, PeerEnvelope};
+use quorumkv_protocol::peer::{Digest, PeerEnvelope, SnapshotChunk};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
 use crate::effects::{LogRead, PersistId, Token};
@@ -123,6 +123,13 @@ pub enum Input<P = Mutation, R = Proposal> {
         read: LogRead,
         /// The entries, in order from the version asked for; none if the log no longer has it.
         entries: Vec<Arc<Entry<P>>>,
+    },
+    /// A chunk of the state was read, as [`Task::ReadChunk`](crate::Task::ReadChunk) asked.
+    ChunkRead {
+        /// The node that gets it.
+        to: NodeId,
+        /// The chunk, or the first one of a newer snapshot; `None` if there is none to send.
+        chunk: Option<SnapshotChunk>,
     },
     /// A snapshot's chunk was stored, as [`Task::WriteChunk`](crate::Task::WriteChunk) asked.
     ChunkWritten {

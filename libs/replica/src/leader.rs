@@ -265,6 +265,7 @@ impl Leader {
         }
         let Some(progress) = self.progress.get_mut(&from) else { return };
         progress.heard = core.now;
+        progress.reached = progress.reached.max(correlation);
         if reply.promise == self.epoch
             && let Some(sent) = self.rounds.sent(correlation)
         {
@@ -313,6 +314,7 @@ impl Leader {
 
     pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>) {
         let (now, settings, timeout) = (core.now, &core.settings, core.append_timeout());
+        self.progress.values_mut().for_each(|progress| progress.await_arrival(now));
         for progress in self.progress.values_mut().filter(|progress| progress.is_stuck(now, timeout)) {
             progress.disconnected();
         }

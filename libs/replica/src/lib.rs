@@ -28,6 +28,7 @@ mod effects;
 mod election;
 mod failure_detector;
 mod follower;
+mod formation;
 mod input;
 mod intake;
 mod integrity;
@@ -41,6 +42,7 @@ mod progress;
 mod proposal;
 mod proposal_request;
 mod pull;
+mod push;
 mod reads;
 mod replica;
 mod replication;
@@ -48,6 +50,8 @@ pub mod requests;
 mod rounds;
 mod samples;
 mod screening;
+#[cfg(test)]
+mod slow_link_tests;
 mod space;
 mod stall;
 mod sync_times;
@@ -62,6 +66,7 @@ pub use effects::{
     Damage, Degraded, DigestTask, Effects, LogPurpose, LogRead, LogRecord, Notice, Outgoing, PersistId,
     Record, Reply, StepDownReason, Task, Token,
 };
+pub use formation::Formation;
 pub use input::{Election, Input, Recovered, Settings};
 pub use intake::Intake;
 pub use log::{Log, footprint};

@@ -13,6 +13,9 @@ use crate::time::Timestamp;
 /// The assumed throughput of a slow replica.
 const SLOW_BYTES_PER_MICROSECOND: usize = 8;
 
+/// More bytes than this may take a slow link longer than the timeout, and are costly to send again.
+const SMALL_BYTES: usize = 8 << 10;
+
 /// The replication progress of one replica.
 #[derive(Debug)]
 pub(crate) struct Progress {
@@ -21,9 +24,12 @@ pub(crate) struct Progress {
     /// The next version to send.
     pub(crate) next: Version,
     pub(crate) phase: Phase,
-    /// The appends without an answer: the last version of each, its bytes, and when it was sent.
-    in_flight: VecDeque<(Version, usize, Timestamp)>,
+    in_flight: VecDeque<SentAppend>,
     bytes_in_flight: usize,
+    /// The correlation of the last probe.
+    probe: u64,
+    /// The correlation of the last heartbeat that it has answered. All that was sent before has arrived, or is lost.
+    pub(crate) reached: u64,
     /// When the last answer that moved `matched` came, or the first append after a pause went.
     advanced: Timestamp,
     /// The last commit version sent to it.
@@ -48,6 +54,15 @@ pub(crate) struct Progress {
     pub(crate) damaged: bool,
     /// The configuration that removes it. Replication continues until that is committed.
     pub(crate) leaving: Option<Version>,
+}
+
+/// An append without an answer.
+#[derive(Debug)]
+struct SentAppend {
+    upto: Version,
+    bytes: usize,
+    at: Timestamp,
+    correlation: u64,
 }
 
 /// The replication mode of a replica.
@@ -75,6 +90,8 @@ impl Progress {
             phase: Phase::Probing { sent: None },
             in_flight: VecDeque::new(),
             bytes_in_flight: 0,
+            probe: 0,
+            reached: 0,
             advanced: now,
             commit_sent: Version::ZERO,
             heard: now,
@@ -148,20 +165,27 @@ impl Progress {
     }
 
     /// Records a sent append with entries up to `upto`.
-    pub(crate) fn sent(&mut self, upto: Version, bytes: usize, committed: Version, now: Timestamp) {
+    pub(crate) fn sent(
+        &mut self,
+        upto: Version,
+        bytes: usize,
+        committed: Version,
+        correlation: u64,
+        now: Timestamp,
+    ) {
         self.commit_sent = committed;
         self.unreadable_since = None;
         match &mut self.phase {
             Phase::Probing { sent } => {
                 *sent = Some(now);
-                self.bytes_in_flight = bytes;
+                (self.bytes_in_flight, self.probe) = (bytes, correlation);
             }
             Phase::Streaming => {
                 if self.in_flight.is_empty() {
                     self.advanced = now;
                     self.bytes_in_flight = 0;
                 }
-                self.in_flight.push_back((upto, bytes, now));
+                self.in_flight.push_back(SentAppend { upto, bytes, at: now, correlation });
                 self.bytes_in_flight += bytes;
                 self.next = upto.next();
             }
@@ -175,9 +199,9 @@ impl Progress {
         self.next = self.next.max(self.matched.next());
         self.phase = Phase::Streaming;
         self.advanced = now;
-        while let Some((_, bytes, sent)) = self.in_flight.pop_front_if(|(upto, ..)| *upto <= durable) {
-            self.latency = Some(now.since(sent));
-            self.bytes_in_flight -= bytes;
+        while let Some(sent) = self.in_flight.pop_front_if(|sent| sent.upto <= durable) {
+            self.latency = Some(now.since(sent.at));
+            self.bytes_in_flight -= sent.bytes;
         }
     }
 
@@ -222,6 +246,18 @@ impl Progress {
             && now.since(self.heard) < settings.quorum_silence
             && (!matches!(self.phase, Phase::Restoring { .. }) || self.stall.has_expired(settings));
         self.stall.tick(now, is_due.then_some(self.matched.get()), settings);
+    }
+
+    /// Holds the timeout of a large append back until a later heartbeat is answered, because it is still on its way.
+    pub(crate) fn await_arrival(&mut self, now: Timestamp) {
+        if mutant!(SlowAppendsRepeated => true, else self.bytes_in_flight <= SMALL_BYTES) {
+            return;
+        }
+        match (&mut self.phase, self.in_flight.front()) {
+            (Phase::Probing { sent: Some(sent) }, _) if self.probe > self.reached => *sent = now,
+            (Phase::Streaming, Some(oldest)) if oldest.correlation > self.reached => self.advanced = now,
+            _ => {}
+        }
     }
 
     /// Whether the appends in flight have timed out.

@@ -1,8 +1,9 @@
 //! Catch-up from another replica: by entries, or by a snapshot if the source has trimmed them.
 //!
 //! A candidate pulls the best log of its quorum; a follower pulls when its leader tells it to restore. This
-//! module also has the serving side.
+//! module also serves entries, and [`push`](crate::push) serves snapshots.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use crate::core::Core;
 use crate::effects::{LogPurpose, LogRead, Task};
 use crate::machine::Machine;
+use crate::push::{MAX_WINDOW_BYTES, MAX_WINDOW_CHUNKS};
 use crate::time::Timestamp;
 
 /// A pull in progress.
@@ -27,6 +29,9 @@ struct Pull {
     /// The next chunk to ask for, once a snapshot has begun.
     position: Option<SnapshotPosition>,
     phase: Phase,
+    /// The chunks that have arrived while another was being stored.
+    early: VecDeque<SnapshotChunk>,
+    /// When the last fetch was sent, or a part of an answer arrived.
     asked: Timestamp,
     /// Fetches in a row without an answer.
     unanswered: u32,
@@ -87,6 +92,7 @@ impl Pull {
             whole: false,
             position: None,
             phase: Phase::Asking,
+            early: VecDeque::new(),
             asked: Timestamp::ZERO,
             unanswered: 0,
             rejected: false,
@@ -198,7 +204,9 @@ impl Puller {
         epoch: Epoch,
         chunk: SnapshotChunk,
     ) -> Option<Epoch> {
-        if !self.is_asked(from, epoch) {
+        let is_wanted =
+            |pull: &Pull| pull.source == from && pull.epoch == epoch && pull.phase != Phase::Installing;
+        if !self.pull.as_ref().is_some_and(is_wanted) {
             return None;
         }
         if crc32c::crc32c(&chunk.data) != chunk.checksum {
@@ -215,25 +223,41 @@ impl Puller {
             // a log that is opened in this one.
             return Some(snapshot.epoch);
         }
-        if !core.needs_snapshot(snapshot) {
-            // A late answer: by now more is committed here.
-            return None;
+        let early = &mut self.pull.as_mut()?.early;
+        let bytes: usize = early.iter().map(|chunk| chunk.data.len()).sum();
+        if bytes <= MAX_WINDOW_BYTES && early.len() <= MAX_WINDOW_CHUNKS {
+            early.push_back(chunk);
         }
-        let begins = chunk.position.cursor.is_empty();
-        let pull = self.pull.as_mut()?;
-        if !begins && pull.position.as_ref() != Some(&chunk.position) {
-            return None;
-        }
+        self.store_next(core);
+        None
+    }
+
+    /// Stores the next chunk if it has arrived, and drops those before it that are of no use.
+    fn store_next<M: Machine>(&mut self, core: &mut Core<M>) {
+        let Some(pull) = self.pull.as_mut().filter(|pull| pull.phase == Phase::Asking) else { return };
+        let is_next = |SnapshotChunk { position, .. }: &SnapshotChunk| {
+            let follows = position.cursor.is_empty() || pull.position.as_ref() == Some(position);
+            // Otherwise it is a late answer: by now more is committed here.
+            follows && core.needs_snapshot(position.snapshot)
+        };
+        let Some(chunk) = std::iter::from_fn(|| pull.early.pop_front()).find(is_next) else { return };
         pull.unanswered = 0;
         pull.position = Some(chunk.position.clone());
         pull.storing_since = Some(core.now);
         self.chunks.submitted += 1;
         pull.phase = Phase::Writing(self.chunks.submitted);
         core.out.effects.tasks.push(Task::WriteChunk(chunk));
-        None
     }
 
-    /// A chunk was stored: fetch the next one, or install the snapshot.
+    /// A part of a large message has arrived, which on a slow link is the answer. A replica that repairs its state
+    /// also gets appends, which prove nothing.
+    pub(crate) fn on_heard(&mut self, node: NodeId, now: Timestamp) {
+        if let Some(pull) = self.pull.as_mut().filter(|it| it.source == node && !it.whole && !it.rejected) {
+            (pull.asked, pull.unanswered) = (now, 0);
+        }
+    }
+
+    /// A chunk was stored: acknowledge it with a fetch of the next one, or install the snapshot.
     pub(crate) fn chunk_written<M: Machine>(
         &mut self,
         core: &mut Core<M>,
@@ -246,6 +270,7 @@ impl Puller {
                 pull.position = Some(SnapshotPosition { snapshot, cursor });
                 pull.storing_since = None;
                 self.fetch(core);
+                self.store_next(core);
             }
             None if core.needs_snapshot(snapshot) => {
                 pull.phase = Phase::Installing;
@@ -260,6 +285,7 @@ impl Puller {
     pub(crate) fn chunk_rejected(&mut self) {
         if let Some(pull) = self.chunks.reported(&mut self.pull) {
             pull.position = None;
+            pull.early.clear();
             pull.phase = Phase::Asking;
             pull.rejected = true;
             pull.failing_since = pull.failing_since.or(pull.storing_since);
@@ -301,31 +327,13 @@ impl<M: Machine> Core<M> {
         snapshot.version > self.committed || repairs
     }
 
-    /// Sends another replica what follows its log.
-    pub(crate) fn serve(
-        &mut self,
-        from: NodeId,
-        correlation: u64,
-        epoch: Epoch,
-        after: EntryId,
-        resume: Option<SnapshotPosition>,
-        whole: bool,
-    ) {
-        let may_be_incorrect = mutant!(DamagedServes => false, else self.integrity.may_be_incorrect());
-        let previous = match self.log.last_possible_match(after) {
-            Some(previous) if resume.is_none() && !whole => previous,
-            _ if may_be_incorrect => {
-                return self.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
-            }
-            Some(_) | None => {
-                return self.out.effects.tasks.push(Task::ServeChunk {
-                    to: from,
-                    correlation,
-                    epoch,
-                    resume,
-                });
-            }
-        };
+    /// Whether the state is fit to be copied.
+    pub(crate) fn may_serve_state(&self) -> bool {
+        mutant!(DamagedServes => true, else !self.integrity.may_be_incorrect())
+    }
+
+    /// Sends another replica the entries after `previous`.
+    pub(crate) fn serve_entries(&mut self, from: NodeId, correlation: u64, epoch: Epoch, previous: EntryId) {
         let next = previous.version.next();
         if next > self.log.last() || next >= self.log.first_in_memory() {
             let entries = self.entries_from(next, self.settings.append_bytes);

@@ -24,6 +24,7 @@ use crate::input::{Election, Input, Recovered, Settings};
 use crate::leader::Leader;
 use crate::machine::{LeaseRequest, Machine};
 use crate::pull::Puller;
+use crate::push::Pusher;
 use crate::reads::Reader;
 use crate::samples::Samples;
 use crate::stall::StallDetector;
@@ -50,6 +51,7 @@ pub struct Replica<M: Machine> {
     detector: FailureDetector,
     candidacy: Candidacy,
     puller: Puller,
+    pusher: Pusher,
     reader: Reader,
     samples: Samples,
     stalls: StallDetector,
@@ -80,6 +82,7 @@ impl<M: Machine> Replica<M> {
             detector: FailureDetector::default(),
             candidacy: Candidacy::default(),
             puller: Puller::default(),
+            pusher: Pusher::default(),
             reader: Reader::default(),
             samples: Samples::default(),
             stalls: StallDetector::IDLE,
@@ -129,6 +132,7 @@ impl<M: Machine> Replica<M> {
             }
             Input::Barrier { token, deadline } => self.reader.barrier(&mut self.core, token, deadline),
             Input::LogRead { read, entries } => self.log_read(&read, entries),
+            Input::ChunkRead { to, chunk } => self.pusher.on_read(&mut self.core, to, chunk),
             Input::ChunkWritten { snapshot, next } => {
                 self.puller.chunk_written(&mut self.core, snapshot, next);
             }
@@ -329,6 +333,7 @@ impl<M: Machine> Replica<M> {
 
     /// A node is alive, but its next heartbeat or reply is delayed by a large message or a long step.
     fn peer_heard(&mut self, node: NodeId) {
+        self.puller.on_heard(node, self.core.now);
         if node == self.core.promise.node() {
             self.detector.on_leader_activity(self.core.now);
         }
@@ -339,6 +344,7 @@ impl<M: Machine> Replica<M> {
 
     fn peer_down(&mut self, node: NodeId) {
         self.core.links.remove(&node);
+        self.pusher.end(node);
         // It would count as a sign of life.
         self.deferred.take_if(|deferred| deferred.from == node);
         if let Role::Leader(leader) = &mut self.role {

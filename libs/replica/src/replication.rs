@@ -62,7 +62,7 @@ impl Leader {
             core.log.id_at(progress.next.previous()).expect("the log reaches back to what is sent");
         let upto = entries.last().map_or(previous.version, |entry| entry.id.version);
         let bytes = entries.iter().map(|entry| footprint(entry)).sum();
-        progress.sent(upto, bytes, committed, core.now);
+        progress.sent(upto, bytes, committed, core.out.last_correlation() + 1, core.now);
         let append = Append { epoch: self.epoch, previous, entries, committed };
         // Nothing is left to vote on if all of it is committed already.
         let message = if upto <= committed && !append.entries.is_empty() {

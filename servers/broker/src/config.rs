@@ -30,6 +30,10 @@ pub struct Flags {
     /// Data directory; created at the first start
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    /// Force a new cluster after a permanent loss of quorum, from the directory of the most up-to-date
+    /// survivor. Its data is copied to --data-dir, which must be empty; the other brokers then join
+    #[arg(long, value_name = "DIR")]
+    pub rescue: Option<PathBuf>,
     /// TCP port of the web console, which also serves /metrics, /health/live and /health/ready; 0 for any
     /// free port, which is printed [default: none]
     #[arg(long, value_name = "PORT")]
@@ -186,6 +190,7 @@ impl Config {
                 advertised: flags.advertised.map(advertised).transpose()?,
                 pod: pod.map(|name| Pod::new(name, data_dir.clone())),
                 data_dir,
+                rescue: flags.rescue,
                 id,
                 cluster: flags.zookeeper.map(cluster).transpose()?,
                 rack: flags.rack,

@@ -12,7 +12,7 @@ use fastrand::Rng;
 use quorumkv_driver::{Driver, Host, Payload, ReplicaInput, StateMachine};
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Change;
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::{Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
 
@@ -339,19 +339,15 @@ impl<S: StateMachine, W: Cluster<Machine = S>> Host<S> for Turn<'_, W> {
                 let entries = storage.disk.written.read(read.from, read.max_bytes);
                 Work::Task(Box::new(Input::LogRead { read, entries }))
             }
-            Task::ServeChunk { to, correlation, epoch, .. } => {
+            Task::ReadChunk { to, .. } => {
                 let saved = storage.saved[1].clone();
                 let snapshot = W::covered(&saved);
-                let body = if snapshot == EntryId::ZERO {
-                    PropagateReply::Unavailable { epoch }
-                } else {
+                let chunk = (snapshot != EntryId::ZERO).then(|| {
                     self.world.offered().insert(snapshot, saved);
                     let position = SnapshotPosition { snapshot, cursor: Bytes::new() };
-                    let chunk = SnapshotChunk { position, next: None, data: Bytes::new(), checksum: 0 };
-                    PropagateReply::Chunk { epoch, chunk }
-                };
-                let envelope = PeerEnvelope { correlation, body: body.into() };
-                return self.world.send(self.id, Outgoing { to, envelope });
+                    SnapshotChunk { position, next: None, data: Bytes::new(), checksum: 0 }
+                });
+                Work::Task(Box::new(Input::ChunkRead { to, chunk }))
             }
             Task::WriteChunk(SnapshotChunk { position, next, .. }) => {
                 Work::Task(Box::new(Input::ChunkWritten { snapshot: position.snapshot, next }))

@@ -176,6 +176,7 @@ impl Owner {
                 return self.state_damaged(database, what);
             }
             Done::LogRead { read, entries } => Input::LogRead { read, entries },
+            Done::ChunkRead { to, chunk } => Input::ChunkRead { to, chunk },
             Done::ChunkWritten { snapshot, next } => Input::ChunkWritten { snapshot, next },
             Done::ChunkRejected { snapshot } => Input::ChunkRejected { snapshot },
             Done::Installed { snapshot } => return self.installed(snapshot),

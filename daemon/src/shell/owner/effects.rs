@@ -1,15 +1,14 @@
 //! Executes the replica's effects.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use quorumkv_node::log::read_for_peer;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Member;
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
+use quorumkv_protocol::peer::SnapshotPosition;
 use quorumkv_protocol::{EntryId, NodeId, Version};
-use quorumkv_replica::{Effects, Input, LogRead, Notice, Outgoing, Status, Task};
+use quorumkv_replica::{Effects, Input, LogRead, Notice, Status, Task};
 
 use super::Owner;
 use crate::apply::Job;
@@ -124,28 +123,22 @@ impl Owner {
             Task::ReadLog(read) => self.read_log(read),
             Task::WriteChunk(chunk) => self.applier.submit(Job::WriteChunk(chunk)),
             Task::Install { snapshot } => self.applier.submit(Job::Install(snapshot)),
-            Task::ServeChunk { to, correlation, epoch, resume } => {
-                let Some(permit) = self.snapshots.permit(to) else { return };
-                let node = Arc::clone(&self.node);
-                let (done, database) = (self.done.clone(), self.node.state().database());
-                self.node.tasks.spawn_blocking(move || {
-                    let reply = match permit.read(resume.as_ref()) {
-                        // The cluster may have been upgraded between the request and the snapshot.
-                        Ok(_) if node.is_outdated(to) => PropagateReply::Unavailable { epoch },
-                        Ok(chunk) => PropagateReply::Chunk { epoch, chunk },
-                        Err(error) => {
-                            tracing::warn!(%to, "cannot serve a snapshot: {error}");
-                            if error.is_damage() {
-                                let _ = done.send(Done::StateDamaged { database, what: error.to_string() });
-                            }
-                            PropagateReply::Unavailable { epoch }
-                        }
-                    };
-                    let envelope = PeerEnvelope { correlation, body: reply.into() };
-                    node.routes.send(Outgoing { to, envelope });
-                });
-            }
+            Task::ReadChunk { to, resume } => self.read_chunk(to, resume),
         }
+    }
+
+    fn read_chunk(&self, to: NodeId, resume: Option<SnapshotPosition>) {
+        let (snapshots, done) = (self.snapshots.clone(), self.done.clone());
+        let database = self.node.state().database();
+        self.node.tasks.spawn_blocking(move || {
+            let chunk = snapshots.chunk(to, resume.as_ref()).inspect_err(|error| {
+                tracing::warn!(%to, "cannot serve a snapshot: {error}");
+                if error.is_damage() {
+                    let _ = done.send(Done::StateDamaged { database, what: error.to_string() });
+                }
+            });
+            let _ = done.send(Done::ChunkRead { to, chunk: chunk.ok() });
+        });
     }
 
     fn read_log(&self, read: LogRead) {

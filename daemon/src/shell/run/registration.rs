@@ -12,7 +12,7 @@ use crate::data_dir::Membership;
 use crate::fatal::die;
 use crate::node::unstarted::awaits_founders;
 use crate::node::{AWAITS_FOUNDERS, MemberProfile};
-use crate::peers::{Charter, Directory, Mesh, Registration};
+use crate::peers::{Directory, Mesh, Registration};
 use crate::shell::conversion::Outcome;
 use crate::shell::error::RunError;
 use crate::shell::{bootstrap, founding};
@@ -57,7 +57,7 @@ impl Start {
         if awaits_founders(&directory.configuration) && directory.configuration.is_voter(self.node.id) {
             tracing::info!("{AWAITS_FOUNDERS}");
         }
-        mesh.enter(directory, Charter::of(peers), self.data_dir.log().join(DIRECTORY_FILE));
+        mesh.enter(directory, peers, self.data_dir.log().join(DIRECTORY_FILE));
         Ok(Continue(()))
     }
 

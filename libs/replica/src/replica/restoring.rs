@@ -14,6 +14,7 @@ use super::{Replica, Role};
 use crate::effects::{LogRecord, Notice, StepDownReason};
 use crate::log::is_valid_sequence;
 use crate::machine::Machine;
+use crate::push::ChunkRequest;
 
 impl<M: Machine> Replica<M> {
     /// The leader has trimmed the entries that this replica needs.
@@ -137,8 +138,14 @@ impl<M: Machine> Replica<M> {
         } else if epoch > self.core.promise || self.puller.is_installing() || self.core.is_outdated(from) {
             // A candidate fetches only from replicas that have promised its epoch.
             self.core.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
+        } else if let Some(previous) =
+            self.core.log.last_possible_match(after).filter(|_| resume.is_none() && !whole)
+        {
+            self.core.serve_entries(from, correlation, epoch, previous);
+        } else if self.core.may_serve_state() {
+            self.pusher.on_request(&mut self.core, ChunkRequest { from, correlation, epoch, resume });
         } else {
-            self.core.serve(from, correlation, epoch, after, resume, whole);
+            self.core.out.reply(from, correlation, PropagateReply::Unavailable { epoch }.into());
         }
     }
 

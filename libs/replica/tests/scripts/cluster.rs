@@ -13,7 +13,7 @@ use quorumkv_kv::Keyed;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::mutation::{Entry, Mutation};
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
+use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
 use quorumkv_replica::{
     DigestTask, Election, Input, Membership, Outgoing, PersistId, Proposal, Replica, Settings, Task,
@@ -343,20 +343,13 @@ impl Cluster {
                 let entries = node.disk.written.read(read.from, read.max_bytes);
                 Input::LogRead { read, entries }
             }
-            Task::ServeChunk { to, correlation, epoch, resume } => {
+            Task::ReadChunk { to, resume } => {
                 let cursor = resume.map_or(Bytes::new(), |position| position.cursor);
                 if cursor.is_empty() {
                     node.serving = node.store.borrow().snapshot();
                 }
                 let snapshot = node.serving.as_ref().expect("a snapshot was begun");
-                let body = PropagateReply::Chunk { epoch, chunk: snapshot.chunk(&cursor, CHUNK) }.into();
-                self.output.push(format!(
-                    "{}: -> {}: {}",
-                    render::node(id),
-                    render::node(to),
-                    render::message(&body)
-                ));
-                return self.send(id, Outgoing { to, envelope: PeerEnvelope { correlation, body } });
+                Input::ChunkRead { to, chunk: Some(snapshot.chunk(&cursor, CHUNK)) }
             }
             Task::WriteChunk(chunk) => {
                 Staged::take(&mut node.staged, &chunk);

@@ -10,22 +10,27 @@ use quorumkv_server::Tasks;
 use quorumkv_server::listener::Listener;
 use quorumkv_zookeeper::Access;
 use tokio::sync::watch;
-use tokio::time::interval;
+use tokio::time::{interval, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, Config, StartError};
+use super::owner::Enrolment;
+use super::standing::Standing;
+use super::{Attempt, Cluster, Config, StartError};
 use crate::core::Broker;
-use crate::server::registry::{Registration, Registry};
+use crate::server::registry::{Bootstrap, Findings, Registration, Registry, Report};
 use crate::storage::data_dir::{DataDir, InitialMembers};
 
 /// How often a broker logs that it is waiting for the others.
 const REPORT: Duration = Duration::from_secs(10);
 
+/// How long a start waits for the registry. Without its verdict, the broker follows a leader, but elects none.
+const VERDICT_PATIENCE: Duration = Duration::from_secs(1);
+
 /// The result of joining the cluster.
-#[derive(Debug)]
 pub(super) struct Discovery {
     /// The registered brokers.
     pub(super) brokers: watch::Receiver<BTreeMap<i32, Registration>>,
+    pub(super) enrolment: Enrolment,
     /// The peer port.
     pub(super) listener: Listener,
     /// Opens the connections to other brokers.
@@ -33,18 +38,20 @@ pub(super) struct Discovery {
     /// The pod of this broker, if it runs in a StatefulSet.
     pub(super) pod: Option<Pod>,
     pub(super) stopping: CancellationToken,
+    /// The tasks of the connections to other brokers.
+    pub(super) tasks: Tasks,
 }
 
-/// Registers this broker, and waits until the initial members are known.
+/// Registers this broker, and waits until the initial members are known. `None` if the registry objects to its directory.
 pub(super) async fn join(
     data_dir: &mut DataDir,
     config: &Config,
     cluster: &Cluster,
     me: &Broker,
     page_port: Option<u16>,
-    tasks: &Tasks,
-    stopping: CancellationToken,
-) -> Result<Discovery, StartError> {
+    attempt: &Attempt,
+) -> Result<Option<Discovery>, StartError> {
+    let Attempt { tasks, stopping, .. } = attempt;
     quorumkv_connect::persist_in(data_dir.path().join(quorumkv_connect::ADDRESSES_FILE));
     let listener = Listener::bind(config.host, cluster.peer_port)?;
     let port = listener.address().port();
@@ -52,38 +59,73 @@ pub(super) async fn join(
     let address = format!("{peer_host}:{port}");
     let security = &config.security;
     let dialer = Dialer::new(security.clone(), Some(&address));
-    let registered = Registration::new(me, data_dir.node(), address, page_port).secured(security);
-    let (servers, root) = (cluster.servers.clone(), cluster.root.clone());
     let (to_brokers, brokers) = watch::channel(BTreeMap::new());
-    let (to_first, mut first) = watch::channel(None);
-    let known = data_dir.identity.first.as_ref();
-    let known = known.map(|first| (ClusterId::new(first.cluster), first.configuration()));
-    let access = Access::server(security, &root, &["brokers"]);
-    let registry = Registry { servers, root, access, me: registered, known };
-    tasks.spawn(registry.run(cluster.size, to_brokers, to_first, stopping.clone()));
+    let (to_first, first) = watch::channel(None);
+    let (report, reported) = watch::channel(Report::default());
+    let (known, rescue) = (data_dir.identity.first.as_ref(), data_dir.identity.rescue);
+    let registry = Registry {
+        servers: cluster.servers.clone(),
+        root: cluster.root.clone(),
+        access: Access::server(security, &cluster.root, &["brokers"]),
+        size: cluster.size,
+        me: Registration::new(me, data_dir.node(), address, page_port).secured(security),
+        node: data_dir.node(),
+        known: known.map(|first| (ClusterId::new(first.cluster), first.configuration())),
+        replaces: rescue.and_then(|rescue| rescue.replaces).map(ClusterId::new),
+        starts: data_dir.starts(),
+        counted: None,
+        findings: Findings { brokers: to_brokers, first: to_first, standing: attempt.standing.clone() },
+        report: reported,
+    };
+    tasks.spawn(registry.run(stopping.clone()));
     if let Some(pod) = config.pod.clone() {
         tasks.spawn_until(stopping.clone(), pod.follow());
     }
-    if data_dir.identity.first.is_none() {
-        let mut report = interval(REPORT);
-        let (id, members) = loop {
-            tokio::select! {
-                known = first.wait_for(Option::is_some) => match known {
-                    Ok(known) => break known.clone().unwrap_or_else(|| unreachable!("the value was awaited")),
-                    Err(_) => return Err(StartError::Aborted("the registry task has stopped".to_owned())),
-                },
-                _ = report.tick() => {
-                    let registered = brokers.borrow().len();
-                    tracing::info!(registered, of = cluster.size, "waiting for the initial brokers");
-                }
-            }
-        };
-        // A broker that joins later is not a voter until the log promotes it, so its initial configuration
-        // has only the others.
-        let is_founder = members.is_voter(data_dir.node());
-        let members = members.voters.into_iter().filter(|voter| is_founder || voter.node != data_dir.node());
-        let members = members.map(|voter| (voter.node.get(), voter.address)).collect();
-        data_dir.save_initial_members(InitialMembers { cluster: id.get(), members })?;
+    let mut standing = attempt.standing.subscribe();
+    if known.is_none() {
+        learn_members(data_dir, first, &brokers, cluster.size).await?;
+    } else if !may_continue(&mut standing, rescue.is_some()).await {
+        return Ok(None);
     }
-    Ok(Discovery { brokers, listener, dialer, pod: config.pod.clone(), stopping })
+    let members_path = format!("{}/brokers/members", cluster.root);
+    let enrolment = Enrolment::new(standing, report, members_path, rescue.map(|_| cluster.size));
+    let (pod, stopping, tasks) = (config.pod.clone(), stopping.clone(), attempt.peer_tasks.clone());
+    Ok(Some(Discovery { brokers, enrolment, listener, dialer, pod, stopping, tasks }))
+}
+
+/// Waits for the registry's verdict on a directory. Only a rescue, which has to replace the record of the members,
+/// cannot start without one.
+async fn may_continue(standing: &mut watch::Receiver<Standing>, is_rescued: bool) -> bool {
+    let patience = if is_rescued { Duration::MAX } else { VERDICT_PATIENCE };
+    let _ = timeout(patience, standing.wait_for(|it| *it != Standing::Unknown)).await;
+    while *standing.borrow() == Standing::OlderCopy {
+        tracing::warn!("{}", Standing::OlderCopy.objection().unwrap_or_default());
+        let _ = timeout(REPORT, standing.wait_for(|it| *it != Standing::OlderCopy)).await;
+    }
+    standing.borrow().objection().is_none()
+}
+
+async fn learn_members(
+    data_dir: &mut DataDir,
+    mut first: watch::Receiver<Option<Bootstrap>>,
+    brokers: &watch::Receiver<BTreeMap<i32, Registration>>,
+    size: usize,
+) -> Result<(), StartError> {
+    let mut report = interval(REPORT);
+    let (id, members) = loop {
+        tokio::select! {
+            known = first.wait_for(Option::is_some) => match known {
+                Ok(known) => break known.clone().unwrap_or_else(|| unreachable!("the value was awaited")),
+                Err(_) => return Err(StartError::Aborted("the registry task has stopped".to_owned())),
+            },
+            _ = report.tick() => {
+                let registered = brokers.borrow().len();
+                tracing::info!(registered, of = size, "waiting for the initial brokers");
+            }
+        }
+    };
+    // A broker that joins later is not a voter until the log promotes it, so its initial configuration
+    // has only the others.
+    let members = members.voters.into_iter().map(|voter| (voter.node.get(), voter.address)).collect();
+    Ok(data_dir.save_initial_members(InitialMembers { cluster: id.get(), members })?)
 }

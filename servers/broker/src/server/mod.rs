@@ -8,8 +8,11 @@ mod fetches;
 mod frames;
 mod owner;
 mod peers;
+mod records;
+mod recovery;
 pub mod registry;
 mod repair;
+mod standing;
 mod tasks;
 
 use std::io;
@@ -34,12 +37,14 @@ use tokio_util::sync::CancellationToken;
 use self::client::Connector;
 use self::connection::CloseReason;
 use self::owner::{Access, Owner};
+use self::standing::Standing;
 use crate::console::Console;
 use crate::console::inspector::Inspector;
 use crate::console::metrics::{self, Names};
 use crate::core::{Broker, SecuritySettings, Settings};
 use crate::directory::{Directory, Published};
 use crate::storage::data_dir::{DataDir, InitialMembers, OpenError};
+use crate::storage::rescue::RescueError;
 
 /// Capacity of the queue from all connections to the owner.
 const MAX_EVENTS: usize = 4_096;
@@ -58,6 +63,8 @@ pub struct Config {
     pub advertised: Option<(String, Option<u16>)>,
     /// The data directory.
     pub data_dir: PathBuf,
+    /// The directory of a survivor from which to force a new cluster, if `data_dir` is empty.
+    pub rescue: Option<PathBuf>,
     /// The broker id.
     pub id: u8,
     /// The console port; 0 for any free one, `None` for no console.
@@ -115,6 +122,9 @@ pub enum StartError {
     /// The records or the checkpoint cannot be used.
     #[error("the records cannot be used: {0}")]
     Records(io::Error),
+    /// The data of `--rescue` cannot be used.
+    #[error(transparent)]
+    Rescue(#[from] RescueError),
     /// A port cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -126,7 +136,7 @@ pub enum StartError {
 /// Describes a log that cannot be used, and what to do if data is lost.
 fn explain(error: &OpenLogError) -> String {
     const ADVICE: &str = "; no record was deleted. While a majority of the other brokers runs, start this one with an \
-        empty directory. Otherwise restore a backup of all brokers (docs/brokerd/recovery.md#lost-files)";
+        empty directory. Otherwise --rescue one that has its data (docs/brokerd/recovery.md#lost-files)";
     match error {
         OpenLogError::Gap { base, .. } => {
             format!(
@@ -150,6 +160,17 @@ pub struct Server {
     tasks: Tasks,
     pod: Option<Pod>,
     owner: tokio::task::JoinHandle<Result<(), String>>,
+}
+
+/// One attempt to start. Another follows in the same process if the registry objects to the data directory.
+#[derive(Default)]
+struct Attempt {
+    tasks: Tasks,
+    /// These outlast the others, until the owner has ended.
+    peer_tasks: Tasks,
+    stopping: CancellationToken,
+    closing: CancellationToken,
+    standing: watch::Sender<Standing>,
 }
 
 impl Config {
@@ -176,9 +197,28 @@ impl Server {
     /// # Errors
     /// [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let pod = config.pod.clone();
-        pod.as_ref().map(Pod::clear_if_removed).transpose().map_err(OpenError::from)?;
+        config.pod.as_ref().map(Pod::clear_if_removed).transpose().map_err(OpenError::from)?;
+        recovery::rescue(&config).await?;
+        loop {
+            let attempt = Attempt::default();
+            let started = Self::attempt(&config, &attempt).await;
+            let standing = *attempt.standing.borrow();
+            match started {
+                Ok(Some(server)) => return Ok(server),
+                Err(error) if standing.objection().is_none() => return Err(error),
+                Ok(None) | Err(_) => {}
+            }
+            attempt.stopping.cancel();
+            attempt.closing.cancel();
+            let _ =
+                timeout(DRAIN, async { tokio::join!(attempt.tasks.wait(), attempt.peer_tasks.wait()) }).await;
+            recovery::act_on(standing, &config)?;
+        }
+    }
+
+    async fn attempt(config: &Config, attempt: &Attempt) -> Result<Option<Self>, StartError> {
         let mut data_dir = DataDir::open(&config.data_dir, config.id)?;
+        data_dir.check_complete()?;
         let listener = Listener::bind(config.host, config.port)?;
         let page_listener = config.page_port.map(|port| Listener::bind(config.host, port)).transpose()?;
         let admin_listener =
@@ -191,7 +231,7 @@ impl Server {
         let name = host.clone();
         let page_port = page_address.map(|address| address.port());
         let me = Broker { id: i32::from(config.id), host, port, rack };
-        let (tasks, stopping) = (Tasks::default(), CancellationToken::new());
+        let (tasks, stopping) = (attempt.tasks.clone(), attempt.stopping.clone());
         let (to_view, view) = watch::channel(Arc::default());
         let (to_directory, published) = watch::channel(Published::default());
         let directory = Directory { security: config.security.clone(), published };
@@ -202,17 +242,10 @@ impl Server {
         }
         let discovery = match &config.cluster {
             Some(cluster) => {
-                let discovery = discovery::join(
-                    &mut data_dir,
-                    &config,
-                    cluster,
-                    &me,
-                    page_port,
-                    &tasks,
-                    stopping.clone(),
-                )
-                .await?;
-                Some(discovery)
+                match discovery::join(&mut data_dir, config, cluster, &me, page_port, attempt).await? {
+                    None => return Ok(None),
+                    joined => joined,
+                }
             }
             None if data_dir.identity.first.as_ref().is_some_and(|first| first.members.len() > 1) => {
                 return Err(StartError::Aborted(
@@ -221,8 +254,7 @@ impl Server {
             }
             None => {
                 if data_dir.identity.first.is_none() {
-                    let members = vec![(data_dir.identity.node, "localhost:0".to_owned())];
-                    data_dir.save_initial_members(InitialMembers { cluster: rand::random(), members })?;
+                    data_dir.save_initial_members(InitialMembers::alone(data_dir.node()))?;
                 }
                 None
             }
@@ -232,7 +264,7 @@ impl Server {
         let (to_failure, failure) = watch::channel(None);
         let (events, inbox) = mpsc::channel(MAX_EVENTS);
         let (ready, is_ready) = oneshot::channel();
-        let closing = CancellationToken::new();
+        let closing = attempt.closing.clone();
         let links = closing.clone();
         let brokers = discovery.as_ref().map(|discovery| discovery.brokers.clone());
         let access = Access { security: config.security.clone(), published: to_directory };
@@ -272,7 +304,7 @@ impl Server {
             listener.serve(tasks.clone(), stopping.clone(), move |client| serve(context.clone(), client)),
         );
         let scheme = if config.security.tls() == Mode::Off { "http" } else { "https" };
-        Ok(Self {
+        Ok(Some(Self {
             address,
             page_address,
             admin_address,
@@ -281,9 +313,9 @@ impl Server {
             stopping,
             closing,
             tasks,
-            pod,
+            pod: config.pod.clone(),
             owner,
-        })
+        }))
     }
 
     /// The client address.

@@ -4,6 +4,7 @@ mod access;
 mod cleaner;
 mod cluster;
 mod host;
+mod registry;
 mod space;
 
 use std::collections::{BTreeMap, HashMap};
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use quorumkv_driver::Driver;
 use quorumkv_node::log::LogOptions;
-use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes, Tasks};
+use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes};
 use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, Intake, PersistId};
@@ -24,6 +25,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::access::Access;
+pub(super) use self::registry::Enrolment;
 use self::space::SpaceMonitor;
 use super::StartError;
 use super::discovery::Discovery;
@@ -94,6 +96,7 @@ pub(super) struct Owner {
     done: (mpsc::Sender<TaskResult>, mpsc::Receiver<TaskResult>),
     /// The registered brokers; `None` if standalone.
     brokers: Option<watch::Receiver<BTreeMap<i32, Registration>>>,
+    enrolment: Option<Enrolment>,
     /// The pod of this broker, if it runs in a StatefulSet.
     pod: Option<Pod>,
     /// The brokers and the leader, as last reported to the core.
@@ -111,7 +114,7 @@ pub(super) struct Owner {
 impl Owner {
     /// Opens the log and the store. Blocks.
     pub(super) fn open(
-        data_dir: DataDir,
+        mut data_dir: DataDir,
         settings: Settings,
         discovery: Option<Discovery>,
         failure: watch::Sender<Option<String>>,
@@ -167,15 +170,16 @@ impl Owner {
             address_book: Arc::new(AddressBook::new()),
             dialer: discovery.as_ref().map(|discovery| discovery.dialer.clone()).unwrap_or_default(),
             events: to_owner,
-            tasks: Tasks::default(),
+            tasks: discovery.as_ref().map(|discovery| discovery.tasks.clone()).unwrap_or_default(),
         };
         let cluster = ClusterId::new(data_dir.identity.first.as_ref().map_or(0, |first| first.cluster));
         let pod = discovery.as_ref().and_then(|discovery| discovery.pod.clone());
-        let brokers = discovery.map(|Discovery { brokers, listener, stopping, .. }| {
+        let registered = discovery.map(|Discovery { brokers, enrolment, listener, stopping, .. }| {
             let listening = PeerListener { cluster, peers: links.clone(), stopping };
             links.tasks.spawn(listening.run(listener));
-            brokers
+            (brokers, enrolment)
         });
+        let (brokers, enrolment) = registered.unzip();
         let driver = Driver::new(links.me, &recovered, state.members.clone());
         let host = {
             // Peer links are spawned on the runtime.
@@ -201,6 +205,7 @@ impl Owner {
             peers,
             done: mpsc::channel(MAX_EVENTS_PER_TURN),
             brokers,
+            enrolment,
             pod,
             reported: (Vec::new(), None),
             has_caught_up: false,
@@ -258,6 +263,9 @@ impl Owner {
                     }
                 }
                 _ = heartbeat.tick() => {
+                    if let Err(reason) = self.follow_registry() {
+                        break Err(reason);
+                    }
                     self.host.handle(replica::Input::Tick);
                     self.report_progress();
                     self.report_to_pod();
@@ -276,7 +284,7 @@ impl Owner {
                 }
             }
             self.host.on_durable(&mut self.durable);
-            messages.drain(..).for_each(|message| self.host.on_peer(message));
+            messages.drain(..).for_each(|message| self.on_peer(message));
             if self.core.awaits_followers() {
                 self.report_progress();
             }
@@ -291,6 +299,7 @@ impl Owner {
                 break Err(format!("records cannot be written: {error}"));
             }
             if (self.core.leads() || self.host.leader().is_some())
+                && !self.is_forming()
                 && let Some(ready) = ready.take()
             {
                 // The caller that started the server may have given up.
@@ -384,6 +393,7 @@ impl Owner {
         let hears_leader =
             status.leader.is_some() && self.host.now().since(status.leader_heard) <= LEADER_SILENCE;
         let is_ready = hears_leader
+            && !self.is_forming()
             && !status.restoring
             && status.stall.is_none()
             && self.pod.as_ref().and_then(Pod::unreadiness).is_none();

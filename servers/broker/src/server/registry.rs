@@ -3,7 +3,8 @@
 //! | Znode | Holds |
 //! |---|---|
 //! | `brokers/ids/<number>` | ephemeral: where clients and other brokers reach this one, in Kafka's form with additions |
-//! | `brokers/members` | the first members of the cluster; created once |
+//! | `brokers/members` | the cluster's id, its first members, and its present voters |
+//! | `brokers/starts/<node>` | a broker's [start counter](quorumkv_node::starts) |
 //!
 //! Only the first start depends on it. Afterwards the members are in the log, and while the registry is
 //! unavailable a broker uses the last list that it read.
@@ -12,21 +13,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_node::starts::{COUNT_INTERVAL, MAX_STOP_DELAY, StartVerdict, Starts, StartsFile};
+use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_secure::{Mode, Security};
 use quorumkv_zookeeper::{Access, Config, ConnectString, OperationError, Reminder, Session, establish};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::records::{MembersRecord, Records};
+use super::standing::Standing;
 use crate::core::Broker;
 use crate::wire::address;
 
 /// The session timeout, after which a silent broker is deregistered.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How often the broker list is polled.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -38,22 +43,31 @@ const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The address of the registry, and the broker that registers.
-#[derive(Clone, Debug)]
-pub struct Registry {
-    /// ZooKeeper's servers.
-    pub servers: ConnectString,
+#[derive(Debug)]
+pub(super) struct Registry {
+    pub(super) servers: ConnectString,
     /// The chroot: empty, or a path.
-    pub root: String,
+    pub(super) root: String,
     /// TLS and the login at ZooKeeper.
-    pub access: Access,
-    /// This broker.
-    pub me: Registration,
-    /// The cluster that this broker belongs to, if known. It is restored if the registry has lost its data.
-    pub known: Option<Bootstrap>,
+    pub(super) access: Access,
+    /// The number of brokers that form a new cluster.
+    pub(super) size: usize,
+    pub(super) me: Registration,
+    pub(super) node: NodeId,
+    /// The cluster that this broker belongs to, if known.
+    pub(super) known: Option<Bootstrap>,
+    /// The cluster whose place that one takes, after a rescue.
+    pub(super) replaces: Option<ClusterId>,
+    pub(super) starts: StartsFile,
+    /// When the start counter last grew under a leader.
+    pub(super) counted: Option<Instant>,
+    pub(super) findings: Findings,
+    pub(super) report: watch::Receiver<Report>,
 }
 
 /// The content of a broker's znode.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "other releases read them by name")]
 pub struct Registration {
     /// The broker id.
     #[serde(default)]
@@ -82,33 +96,12 @@ pub struct Registration {
     /// Whether its release can decode users and ACLs in the log.
     #[serde(default)]
     pub has_acls: bool,
+    /// Whether its release has a start counter, without which nothing shows that it is empty.
+    #[serde(default)]
+    pub counts_starts: bool,
     /// Whether its ports accept TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tls: bool,
-}
-
-/// The content of the znode with the initial members.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct MembersRecord {
-    cluster: String,
-    members: Vec<MemberRecord>,
-}
-
-impl MembersRecord {
-    fn of((cluster, members): &Bootstrap) -> Self {
-        let record = |member: &Member| MemberRecord {
-            node: format!("{:016x}", member.node.get()),
-            address: member.address.clone(),
-        };
-        let members = members.voters.iter().map(record).collect();
-        Self { cluster: format!("{:016x}", cluster.get()), members }
-    }
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct MemberRecord {
-    node: String,
-    address: String,
 }
 
 /// Why a refresh of the registry failed.
@@ -131,7 +124,7 @@ pub fn protocol(security: &Security) -> &'static str {
     }
 }
 
-fn parse_hex(text: &str) -> Option<u64> {
+pub(super) fn parse_hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
@@ -151,6 +144,7 @@ impl Registration {
             peers,
             compacts: true,
             has_acls: true,
+            counts_starts: true,
             has_tls: false,
         }
     }
@@ -194,22 +188,37 @@ impl Registration {
 /// The cluster id and the initial members.
 pub type Bootstrap = (ClusterId, Configuration);
 
+/// What a registry tells the broker.
+#[derive(Debug)]
+pub(super) struct Findings {
+    pub(super) brokers: watch::Sender<BTreeMap<i32, Registration>>,
+    /// The initial members, once they are decided.
+    pub(super) first: watch::Sender<Option<Bootstrap>>,
+    pub(super) standing: watch::Sender<Standing>,
+}
+
+/// What the broker tells the registry.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Report {
+    /// Whether it has had a leader since its start.
+    pub(super) is_led: bool,
+    /// The committed voters, if it leads.
+    pub(super) voters: Option<Vec<NodeId>>,
+}
+
+pub(super) fn session_config(servers: &ConnectString, access: Access) -> Config {
+    Config {
+        connect: servers.clone(),
+        session_timeout: SESSION_TIMEOUT,
+        operation_timeout: ZOOKEEPER_TIMEOUT,
+        access,
+    }
+}
+
 impl Registry {
-    /// Keeps this broker registered until `stopping` is cancelled, and publishes the registered brokers.
-    /// `first` receives the initial members, which are decided once `size` brokers have registered.
-    pub async fn run(
-        self,
-        size: usize,
-        brokers: watch::Sender<BTreeMap<i32, Registration>>,
-        first: watch::Sender<Option<Bootstrap>>,
-        stopping: CancellationToken,
-    ) {
-        let config = Config {
-            connect: self.servers.clone(),
-            session_timeout: SESSION_TIMEOUT,
-            operation_timeout: ZOOKEEPER_TIMEOUT,
-            access: self.access.clone(),
-        };
+    /// Keeps this broker registered until `stopping` is cancelled.
+    pub(super) async fn run(mut self, stopping: CancellationToken) {
+        let (config, root) = (session_config(&self.servers, self.access.clone()), self.root.clone());
         let (pace, mut reminder) = (Arc::default(), Reminder::default());
         let mut current: Option<Session> = None;
         let keep_registered = async {
@@ -219,7 +228,7 @@ impl Registry {
                 let Ok(session) = establish(&config, &pace, earlier).await else { continue };
                 let session = current.insert(session);
                 while !session.is_broken() {
-                    if let Err(reason) = self.refresh(session, size, &brokers, &first).await
+                    if let Err(reason) = self.refresh(&Records { session, root: &root }).await
                         && reminder.is_due()
                     {
                         tracing::warn!(zookeeper = self.servers.servers_text(), "not registered: {reason}");
@@ -230,39 +239,126 @@ impl Registry {
         };
         stopping.run_until_cancelled(keep_registered).await;
         if let Some(session) = current {
+            if self.may_count() {
+                let _ =
+                    timeout(MAX_STOP_DELAY, self.count(&Records { session: &session, root: &root }, false))
+                        .await;
+            }
             session.close(Instant::now() + CLOSE_TIMEOUT).await;
         }
     }
 
-    async fn refresh(
-        &self,
-        session: &Session,
-        size: usize,
-        brokers: &watch::Sender<BTreeMap<i32, Registration>>,
-        first: &watch::Sender<Option<Bootstrap>>,
-    ) -> Result<(), RegistryError> {
-        let ids = format!("{}/brokers/ids", self.root);
-        self.register(session, &ids).await?;
-        let mut found = BTreeMap::new();
-        for name in session.children(&ids).await?.unwrap_or_default() {
-            let Some((data, _)) = session.read(&format!("{ids}/{name}")).await? else { continue };
-            // Other programs may have created znodes here.
-            if let (Ok(id), Ok(broker)) = (name.parse(), serde_json::from_slice::<Registration>(&data)) {
-                found.insert(id, Registration { id, ..broker });
+    async fn refresh(&mut self, records: &Records<'_>) -> Result<(), RegistryError> {
+        let record = self.check_directory(records).await?;
+        if self.findings.standing.borrow().objection().is_some() {
+            return Ok(());
+        }
+        self.register(records).await?;
+        let found = records.registered().await?;
+        let Report { is_led, voters } = self.report.borrow().clone();
+        if *self.findings.brokers.borrow() != found {
+            self.findings.brokers.send_replace(found.clone());
+        }
+        let is_enough = found.len() >= self.size;
+        let record = match record {
+            None if is_enough => records.write(&MembersRecord::founded_by(&found), None).await?,
+            Some((record, version)) if !is_led && is_enough && records.is_lost(&record, &found).await? => {
+                tracing::warn!("all members have lost their data: forming a new, empty cluster");
+                records.write(&MembersRecord::founded_by(&found), Some(version)).await?
             }
+            Some((record, version)) if voters.as_ref().is_some_and(|it| record.with_voters(it) != record) => {
+                records.write(&record.with_voters(&voters.unwrap_or_default()), Some(version)).await?
+            }
+            record => record,
+        };
+        if self.findings.first.borrow().is_none() {
+            self.findings.first.send_replace(record.and_then(|(it, _)| it.bootstrap()));
         }
-        if first.borrow().is_none()
-            && let Some(members) = self.first(session, size, &found).await?
-        {
-            first.send_replace(Some(members));
-        }
-        if *brokers.borrow() != found {
-            brokers.send_replace(found);
+        if self.may_count() && self.counted.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
+            self.count(records, false).await?;
+            self.counted = Some(Instant::now());
         }
         Ok(())
     }
 
-    async fn register(&self, session: &Session, ids: &str) -> Result<(), RegistryError> {
+    /// Finds the standing of the data directory. Returns the record of the members, which it restores if the registry
+    /// has lost it, and replaces after a rescue.
+    async fn check_directory(
+        &self,
+        records: &Records<'_>,
+    ) -> Result<Option<(MembersRecord, i32)>, RegistryError> {
+        let standing = *self.findings.standing.borrow();
+        if standing == Standing::Unknown {
+            records.session.sync(&records.path("members")).await?;
+        }
+        let mut record = records.members().await?;
+        if let Some(known) = &self.known
+            && record.as_ref().is_none_or(|(it, _)| self.replaces.is_some() && it.cluster() == self.replaces)
+        {
+            record = records.write(&MembersRecord::of(known), record.map(|(_, version)| version)).await?;
+        }
+        let own = self.known.as_ref().or(self.findings.first.borrow().as_ref()).map(|(cluster, _)| *cluster);
+        let standing = match (&record, standing) {
+            (Some((record, _)), _) if own.is_some() && record.cluster() != own => Standing::Superseded,
+            (_, Standing::Unknown | Standing::OlderCopy) => {
+                self.judge_start(records, record.as_ref()).await?
+            }
+            _ => standing,
+        };
+        self.findings.standing.send_replace(standing);
+        Ok(record)
+    }
+
+    /// Compares the start counters, and counts this start. A broker that has never had a leader has none.
+    async fn judge_start(
+        &self,
+        records: &Records<'_>,
+        record: Option<&(MembersRecord, i32)>,
+    ) -> Result<Standing, RegistryError> {
+        let ours = self.starts.read();
+        match (records.starts(self.node).await?.unwrap_or_default().judge(ours), record) {
+            (StartVerdict::Latest(_), _) if ours == 0 => Ok(Standing::Current),
+            (StartVerdict::Latest(_), _) => self.count(records, false).await.map(|()| Standing::Current),
+            (StartVerdict::OnlyCopies(_), _) => {
+                self.count(records, true).await.map(|()| Standing::OnlyCopies)
+            }
+            (StartVerdict::Older(_), None) => Ok(Standing::OlderCopy),
+            (StartVerdict::Older(count), Some((record, _))) => {
+                records.store_starts(self.node, Starts { count, with_copy: true }).await?;
+                let standing = records.census(record).await?.standing_of_copy(self.node);
+                if standing == Standing::OnlyCopies {
+                    tracing::warn!(
+                        "all brokers have come back with older copies of their directories: the cluster continues with the latest of them, and later records are lost"
+                    );
+                    self.store(records, Starts { count: count.saturating_add(1), with_copy: true }).await?;
+                }
+                Ok(standing)
+            }
+        }
+    }
+
+    /// Until there is a leader, the registry may have to show the others that this broker has a copy.
+    fn may_count(&self) -> bool {
+        matches!(*self.findings.standing.borrow(), Standing::Current | Standing::OnlyCopies)
+            && self.report.borrow().is_led
+    }
+
+    async fn count(&self, records: &Records<'_>, with_copy: bool) -> Result<(), RegistryError> {
+        self.store(records, Starts { count: self.starts.read().saturating_add(1), with_copy }).await
+    }
+
+    /// If the directory has no space for a number, the registry does not get it either.
+    async fn store(&self, records: &Records<'_>, starts: Starts) -> Result<(), RegistryError> {
+        let file = self.starts.clone();
+        match spawn_blocking(move || file.write(starts.count)).await {
+            Ok(Ok(())) => records.store_starts(self.node, starts).await?,
+            failed => tracing::debug!("cannot write the start counter: {failed:?}"),
+        }
+        Ok(())
+    }
+
+    async fn register(&self, records: &Records<'_>) -> Result<(), RegistryError> {
+        let (session, ids) = (records.session, records.path("ids"));
         let path = format!("{ids}/{}", self.me.id);
         if session.owner(&path).await? == Some(session.id()) {
             return Ok(());
@@ -276,37 +372,9 @@ impl Registry {
             // The znode is left over from an earlier session.
             session.delete(&path).await?;
         }
-        session.create(ids, &[]).await?;
+        session.create(&ids, &[]).await?;
         let is_created =
             session.create_ephemeral(&path, &serde_json::to_vec(&self.me).unwrap_or_default()).await?;
         if is_created { Ok(()) } else { Err(RegistryError::Taken(self.me.id)) }
-    }
-
-    /// Reads the initial members, first creating them if enough brokers are registered.
-    async fn first(
-        &self,
-        session: &Session,
-        size: usize,
-        found: &BTreeMap<i32, Registration>,
-    ) -> Result<Option<Bootstrap>, RegistryError> {
-        let path = format!("{}/brokers/members", self.root);
-        let known = self.known.as_ref().map(MembersRecord::of);
-        let is_enough = found.len() >= size && found.contains_key(&self.me.id);
-        if known.is_some() || is_enough {
-            let members =
-                found.values().map(|it| MemberRecord { node: it.node.clone(), address: it.peers.clone() });
-            let decided = MembersRecord {
-                cluster: format!("{:016x}", rand::random::<u64>()),
-                members: members.collect(),
-            };
-            let data = serde_json::to_vec(&known.unwrap_or(decided)).unwrap_or_default();
-            session.create(&path, &data).await?;
-        }
-        let Some((data, _)) = session.read(&path).await? else { return Ok(None) };
-        let Ok(MembersRecord { cluster, members }) = serde_json::from_slice(&data) else { return Ok(None) };
-        let members = members.into_iter().filter_map(|MemberRecord { node, address }| {
-            Some(Member { node: NodeId::new(parse_hex(&node)?), address })
-        });
-        Ok(parse_hex(&cluster).map(|id| (ClusterId::new(id), Configuration::first(members.collect()))))
     }
 }

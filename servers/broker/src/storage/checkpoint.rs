@@ -32,9 +32,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// The shorter interval that applies while obsolete files await deletion.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// No new checkpoint starts until a transfer of the latest one has been idle for this long.
-const HOLD_FOR_TRANSFER: Duration = Duration::from_secs(10);
-
 /// The applied state and its segments.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -127,8 +124,6 @@ pub struct Checkpoints {
     last: EntryId,
     logged: u64,
     begun: Instant,
-    /// When a chunk of the latest checkpoint was last sent to a peer.
-    sent: Option<Instant>,
     running: Option<JoinHandle<io::Result<EntryId>>>,
 }
 
@@ -136,7 +131,7 @@ impl Checkpoints {
     /// Resumes after the checkpoint that covers `last`.
     #[must_use]
     pub fn new(directory: PathBuf, store: Arc<Store>, last: EntryId) -> Self {
-        Self { directory, store, last, logged: 0, begun: Instant::now(), sent: None, running: None }
+        Self { directory, store, last, logged: 0, begun: Instant::now(), running: None }
     }
 
     /// Counts bytes that were logged.
@@ -154,8 +149,7 @@ impl Checkpoints {
             return self.collect();
         }
         let is_due = self.logged >= LOGGED_BYTES || self.begun.elapsed() >= self.interval();
-        let is_held = self.sent.is_some_and(|sent| sent.elapsed() < HOLD_FOR_TRANSFER);
-        if is_due && !is_held && self.is_outdated(state) {
+        if is_due && self.is_outdated(state) {
             self.begin(state)?;
         }
         Ok(None)
@@ -218,14 +212,9 @@ impl Checkpoints {
         Ok(self.last)
     }
 
-    /// Postpones the next checkpoint during a transfer, which a newer checkpoint would restart.
-    pub fn hold(&mut self) {
-        self.sent = Some(Instant::now());
-    }
-
     /// Makes a checkpoint due now: a peer needs one, and the latest is missing or cannot be sent.
     pub const fn request_now(&mut self) {
-        (self.logged, self.sent) = (LOGGED_BYTES, None);
+        self.logged = LOGGED_BYTES;
     }
 
     /// Records that a peer's checkpoint replaces the local one. Blocks until a running checkpoint has

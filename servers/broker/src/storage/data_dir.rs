@@ -5,24 +5,32 @@
 //! | `LOCK` | locked while a broker runs |
 //! | `broker.json` | the version of the layout, and who this broker is |
 //! | `addresses` | the last known addresses of names |
+//! | `starts` | the start counter |
+//! | `rescued` | marks the source of a rescue |
+//! | `.superseded/N/` | an older copy that the broker has set aside |
 //! | `log/` | the log of the replica |
 //! | `checkpoint` | the state after one entry of the log, and the sizes of the files of records |
 //! | `records/` | a directory for each partition |
 //! | `incoming/`, `complete/` | a peer's checkpoint and records, during and after their transfer |
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorumkv_node::starts::StartsFile;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir};
+use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir, io_error};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 const LAYOUT: Layout = Layout {
     identity: "broker.json",
     data: &["addresses", "log", "checkpoint", "checkpoint.new", "records", "incoming", "complete"],
-    is_own: |_| false,
+    is_own: |name| [STARTS, "starts.new"].contains(&name),
 };
+
+const STARTS: &str = "starts";
+const RESCUED: &str = "rescued";
 
 /// The version of the layout.
 const VERSION: u32 = 1;
@@ -45,6 +53,9 @@ pub enum OpenError {
         /// The configured id.
         number: u8,
     },
+    /// It has records, but no cluster.
+    #[error("a rescue into {0} was interrupted: repeat it")]
+    Interrupted(PathBuf),
 }
 
 /// The identity of a broker.
@@ -59,6 +70,16 @@ pub struct Identity {
     pub has_log: bool,
     /// The cluster id and the initial members; `None` until the broker has learned them.
     pub first: Option<InitialMembers>,
+    /// Present from a rescue until its cluster has enough voters to serve.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rescue: Option<Rescue>,
+}
+
+/// A rescue whose cluster does not serve yet.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rescue {
+    /// The cluster that the registry has named before.
+    pub replaces: Option<u64>,
 }
 
 /// A cluster's id and initial members.
@@ -72,6 +93,12 @@ pub struct InitialMembers {
 }
 
 impl InitialMembers {
+    /// A new cluster of one broker, which has no peer address yet.
+    #[must_use]
+    pub fn alone(node: NodeId) -> Self {
+        Self { cluster: rand::random(), members: vec![(node.get(), "localhost:0".to_owned())] }
+    }
+
     /// The cluster's name, as clients see it.
     #[must_use]
     pub fn name(&self) -> String {
@@ -110,7 +137,7 @@ impl DataDir {
             None => {
                 // The highest byte is the broker id, so node ids sort like broker ids.
                 let node = (u64::from(number) << 56) | (rand::random::<u64>() >> 8);
-                let identity = Identity { version: VERSION, node, has_log: false, first: None };
+                let identity = Identity { version: VERSION, node, has_log: false, first: None, rescue: None };
                 write(&directory, &identity)?;
                 identity
             }
@@ -123,10 +150,90 @@ impl DataDir {
     /// # Errors
     /// The identity file cannot be written.
     pub fn save_initial_members(&mut self, first: InitialMembers) -> Result<(), OpenError> {
-        let identity = Identity { first: Some(first), ..self.identity.clone() };
+        self.save(Identity { first: Some(first), ..self.identity.clone() })
+    }
+
+    fn save(&mut self, identity: Identity) -> Result<(), OpenError> {
         write(&self.directory, &identity)?;
         self.identity = identity;
         Ok(())
+    }
+
+    /// Locks the directory of any broker, if there is one.
+    pub(crate) fn open_existing(path: &Path) -> Result<Option<Self>, OpenError> {
+        if !path.join(LAYOUT.identity).exists() {
+            return Ok(None);
+        }
+        let (directory, identity) = LockedDir::open(path, &LAYOUT, parse)?;
+        Ok(identity.map(|identity| Self { directory, identity }))
+    }
+
+    /// Refuses the remains of an interrupted rescue, with which the broker would join another cluster.
+    pub(crate) fn check_complete(&self) -> Result<(), OpenError> {
+        let is_interrupted = self.identity.first.is_none() && self.path().join("checkpoint").exists();
+        if is_interrupted { Err(OpenError::Interrupted(self.path().to_owned())) } else { Ok(()) }
+    }
+
+    /// Lets a broker without entries join another cluster.
+    pub(crate) fn forget_cluster(&mut self) -> Result<(), OpenError> {
+        self.save(Identity { first: None, rescue: None, ..self.identity.clone() })
+    }
+
+    /// Removes what a broker without entries, or an interrupted rescue, has left.
+    pub(crate) fn clear(&mut self) -> Result<(), OpenError> {
+        self.save(Identity { first: None, rescue: None, has_log: false, ..self.identity.clone() })?;
+        for path in [self.log(), self.records()].iter().filter(|path| path.exists()) {
+            fs::remove_dir_all(path).map_err(io_error("remove", path))?;
+        }
+        Ok(())
+    }
+
+    /// Moves all data to a new folder, which is returned. The identity follows last, so the next start repeats an
+    /// interrupted move.
+    pub(crate) fn set_aside(self) -> Result<PathBuf, OpenError> {
+        let mut numbered = (1..u64::MAX).map(|number| self.path().join(format!(".superseded/{number}")));
+        let aside = numbered
+            .find(|path| !path.join(LAYOUT.identity).exists())
+            .expect("a directory has fewer entries");
+        fs::create_dir_all(&aside).map_err(io_error("create", &aside))?;
+        for name in LAYOUT.data.iter().chain(&[STARTS, LAYOUT.identity]) {
+            let from = self.path().join(name);
+            if from.exists() {
+                let moved =
+                    fs::rename(&from, aside.join(name)).and_then(|()| quorumkv_files::sync_parent(&from));
+                moved.map_err(io_error("move", &from))?;
+            }
+        }
+        Ok(aside)
+    }
+
+    /// Commits a rescue into this directory.
+    pub(crate) fn begin_rescued(&mut self, first: InitialMembers, rescue: Rescue) -> Result<(), OpenError> {
+        self.save(Identity {
+            first: Some(first),
+            rescue: Some(rescue),
+            has_log: true,
+            ..self.identity.clone()
+        })
+    }
+
+    /// Records that the rescued cluster serves.
+    pub(crate) fn end_rescue(&mut self) -> Result<(), OpenError> {
+        self.save(Identity { rescue: None, ..self.identity.clone() })
+    }
+
+    /// Whether this directory has been the source of a rescue.
+    pub(crate) fn is_rescued(&self) -> bool {
+        self.path().join(RESCUED).exists()
+    }
+
+    pub(crate) fn mark_rescued(&self) -> Result<(), OpenError> {
+        Ok(self.directory.write(RESCUED, b"")?)
+    }
+
+    /// The file with the start counter.
+    pub(crate) fn starts(&self) -> StartsFile {
+        StartsFile(self.path().join(STARTS))
     }
 
     /// Whether the log must exist.
@@ -139,12 +246,11 @@ impl DataDir {
     ///
     /// # Errors
     /// The identity file cannot be written.
-    pub fn mark_log_created(&self) -> Result<(), OpenError> {
+    pub fn mark_log_created(&mut self) -> Result<(), OpenError> {
         if self.identity.has_log {
             return Ok(());
         }
-        let identity = Identity { has_log: true, ..self.identity.clone() };
-        write(&self.directory, &identity)
+        self.save(Identity { has_log: true, ..self.identity.clone() })
     }
 
     /// The node id.

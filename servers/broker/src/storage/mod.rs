@@ -12,6 +12,7 @@ mod damage;
 pub mod data_dir;
 mod partition;
 pub mod records;
+pub mod rescue;
 pub mod retention;
 mod rewrite;
 mod segment;
@@ -58,6 +59,8 @@ pub struct Store {
     failed: Mutex<BTreeSet<PartitionId>>,
     /// How far the files that were last sent to other brokers are verified.
     verified: Mutex<VecDeque<(PathBuf, Position)>>,
+    /// The checkpoints that were last sent to other brokers.
+    offers: Mutex<VecDeque<Arc<transfer::Offer>>>,
     topics: RwLock<Topics>,
     /// Whether all brokers support rewritten segments.
     may_rewrite: AtomicBool,
@@ -161,6 +164,7 @@ impl Store {
             partitions: RwLock::new(partitions),
             obsolete: Mutex::default(),
             verified: Mutex::default(),
+            offers: Mutex::default(),
             topics: RwLock::new(topics),
             may_rewrite,
             rewriting: Mutex::default(),

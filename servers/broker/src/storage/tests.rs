@@ -376,9 +376,9 @@ fn damage_is_not_sent_to_a_broker_that_catches_up_and_its_repair_is_retried() {
     data.append(0..45);
     data.checkpoint();
     let chunks = || transfer::all(data.data_dir.path(), &data.store).map(|chunks| chunks.len());
-    // In the first chunk of the file, in the batch that spans both, and in the second.
+    // In the first chunk of the file, in a batch that spans two, and in the last.
     for at in [100, (4 << 20) + 1, 4_500_000] {
-        assert_eq!(chunks().expect("it is sound"), 3);
+        assert_eq!(chunks().expect("it is sound"), 6);
         data.flip(at);
         assert_eq!(chunks().expect_err("it is damaged").kind(), io::ErrorKind::InvalidData);
         data.store.take_suspects().pop().expect("it was noted").retry(&data.store);

@@ -5,22 +5,29 @@
 //! data, and swaps them in once all are durable.
 //!
 //! The receiver chooses the next chunk, and skips what it has: files with the same name hold the same bytes
-//! on every broker. It hard-links such a file, and requests only the rest.
+//! on every broker. It hard-links such a file, and requests only the rest. So a transfer that restarts at a newer
+//! checkpoint loses nothing that this still lists.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
+use crate::core::log::PartitionId;
 use crate::storage::checkpoint::Checkpoint;
-use crate::storage::{Store, file_name, move_foreign};
+use crate::storage::{SegmentMeta, Store, file_name, move_foreign};
 
 /// The size of a chunk.
-const CHUNK_BYTES: u64 = 4 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// The checkpoints that can be copied at the same time: one for each other broker.
+const MAX_OFFERS: usize = 8;
 
 /// The bytes of a cursor before its tag.
 const POSITION_BYTES: usize = 12;
@@ -59,66 +66,114 @@ fn tag_of(cursor: &[u8]) -> &[u8] {
     cursor.get(POSITION_BYTES..).unwrap_or_default()
 }
 
-/// The files of a checkpoint, with their sizes.
-fn files(checkpoint: &Checkpoint) -> Vec<(PathBuf, u64)> {
-    let of = |(id, meta): &(_, Vec<crate::storage::SegmentMeta>)| {
-        let id = *id;
-        meta.iter().map(move |meta| (file_name(id, meta), meta.bytes)).collect::<Vec<_>>()
-    };
-    checkpoint.files.iter().flat_map(of).collect()
+fn segments(checkpoint: &Checkpoint) -> impl Iterator<Item = (PartitionId, SegmentMeta)> {
+    checkpoint.files.iter().flat_map(|(id, all)| all.iter().map(|meta| (*id, *meta)))
 }
 
-/// Reads the chunk of the latest checkpoint at `resume`, or the first chunk if `resume` is absent or refers
-/// to an older checkpoint. `None` if there is no checkpoint. Damaged records are an `InvalidData` error.
-/// Blocks.
+/// The files of a checkpoint, with their sizes.
+fn files(checkpoint: &Checkpoint) -> Vec<(PathBuf, u64)> {
+    segments(checkpoint).map(|(id, meta)| (file_name(id, &meta), meta.bytes)).collect()
+}
+
+/// Deletes what an earlier attempt has staged, and these files do not include.
+fn prune(incoming: &Path, files: &[(PathBuf, u64)]) -> io::Result<()> {
+    let listed: BTreeSet<_> = files.iter().map(|(name, _)| incoming.join(RECORDS).join(name)).collect();
+    for directory in fs::read_dir(incoming.join(RECORDS))? {
+        for file in fs::read_dir(directory?.path())? {
+            let path = file?.path();
+            if !listed.contains(&path) {
+                fs::remove_file(path)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A checkpoint that is being sent. It holds no file back, so a slow copy costs its source no disk space.
+#[derive(Debug)]
+pub(super) struct Offer {
+    snapshot: EntryId,
+    whole: Vec<u8>,
+    /// After a rewrite there may be another checkpoint of the same entry. Their checksums tell them apart.
+    tag: Vec<u8>,
+    files: Vec<(PartitionId, SegmentMeta)>,
+}
+
+impl Offer {
+    fn latest(data_dir: &Path) -> io::Result<Option<Self>> {
+        let Some((checkpoint, whole)) = Checkpoint::read_with_bytes(data_dir)? else { return Ok(None) };
+        let tag = if checkpoint.has_rewritten() { whole[whole.len() - 4..].to_vec() } else { Vec::new() };
+        Ok(Some(Self {
+            snapshot: checkpoint.state.applied,
+            tag,
+            files: segments(&checkpoint).collect(),
+            whole,
+        }))
+    }
+
+    fn has(&self, position: &SnapshotPosition) -> bool {
+        position.snapshot == self.snapshot && tag_of(&position.cursor) == self.tag
+    }
+
+    fn size(&self, file: u32) -> Option<u64> {
+        match file.checked_sub(1) {
+            None => Some(self.whole.len() as u64),
+            Some(index) => self.files.get(index as usize).map(|(_, meta)| meta.bytes),
+        }
+    }
+
+    fn chunk(&self, store: &Store, cursor: Bytes) -> io::Result<SnapshotChunk> {
+        let (mut file, mut at) = decode_cursor(&cursor)?;
+        let bytes = self.size(file).filter(|&bytes| at <= bytes);
+        let bytes = bytes.ok_or_else(|| malformed("the cursor is beyond the files"))?;
+        let end = bytes.min(at + CHUNK_BYTES);
+        let index = |at: u64| usize::try_from(at).expect("it is below a length in memory");
+        let data = match file.checked_sub(1) {
+            None => self.whole[index(at)..index(end)].to_vec(),
+            Some(number) => {
+                let ((id, meta), mut data) = (self.files[number as usize], vec![0; index(end - at)]);
+                store.verify(id, meta, at..end)?;
+                File::open(store.root().join(file_name(id, &meta)))?.read_exact_at(&mut data, at)?;
+                data
+            }
+        };
+        at = end;
+        if at >= bytes {
+            (file, at) = (file + 1, 0);
+            // Empty files have nothing to send.
+            while self.size(file) == Some(0) {
+                file += 1;
+            }
+        }
+        let next = self.size(file).map(|_| cursor_at(file, at, &self.tag));
+        let (position, checksum) =
+            (SnapshotPosition { snapshot: self.snapshot, cursor }, crc32c::crc32c(&data));
+        Ok(SnapshotChunk { position, next, data: data.into(), checksum })
+    }
+}
+
+/// Reads the chunk at `resume`. Without that, or if its file is gone, reads the first chunk of the latest checkpoint.
+/// `None` if there is no checkpoint. Damaged records are an `InvalidData` error. Blocks.
 pub(crate) fn read_chunk(
     data_dir: &Path,
     store: &Store,
     resume: Option<&SnapshotPosition>,
 ) -> io::Result<Option<SnapshotChunk>> {
-    let Some((checkpoint, whole)) = Checkpoint::read_with_bytes(data_dir)? else { return Ok(None) };
-    let snapshot = checkpoint.state.applied;
-    // After a rewrite there may be another checkpoint of the same entry. Their checksums tell them apart.
-    let tag = if checkpoint.has_rewritten() { &whole[whole.len() - 4..] } else { &[] };
-    let resume = resume.filter(|resume| resume.snapshot == snapshot && tag_of(&resume.cursor) == tag);
-    let cursor = resume.map(|resume| resume.cursor.clone()).unwrap_or_default();
-    let (mut file, mut at) = decode_cursor(&cursor)?;
-    let files = files(&checkpoint);
-    let size = |file: u32| match file.checked_sub(1) {
-        None => Some(whole.len() as u64),
-        Some(index) => files.get(index as usize).map(|(_, bytes)| *bytes),
-    };
-    let bytes = size(file).ok_or_else(|| malformed("there is no such file"))?;
-    let end = bytes.min(at.saturating_add(CHUNK_BYTES));
-    let mut data = vec![0; usize::try_from(end.saturating_sub(at)).unwrap_or_default()];
-    match file.checked_sub(1) {
-        None => {
-            let begin = usize::try_from(at).unwrap_or(usize::MAX);
-            let part = whole
-                .get(begin..begin + data.len())
-                .ok_or_else(|| malformed("the cursor is beyond the checkpoint"))?;
-            data.copy_from_slice(part);
-        }
-        Some(index) => {
-            let mut all = checkpoint.files.iter().flat_map(|(id, all)| all.iter().map(|meta| (*id, *meta)));
-            let (id, meta) = all.nth(index as usize).ok_or_else(|| malformed("there is no such file"))?;
-            store.verify(id, meta, at..end)?;
-            File::open(data_dir.join(RECORDS).join(&files[index as usize].0))?
-                .read_exact_at(&mut data, at)?;
-        }
+    let offered = resume.and_then(|resume| {
+        let offer = store.offers.lock().iter().find(|offer| offer.has(resume)).cloned()?;
+        offer.chunk(store, resume.cursor.clone()).ok()
+    });
+    if offered.is_some() {
+        return Ok(offered);
     }
-    at = end;
-    if at >= bytes {
-        (file, at) = (file + 1, 0);
-        // Empty files have nothing to send.
-        while size(file) == Some(0) {
-            file += 1;
-        }
-    }
-    let next = size(file).map(|_| cursor_at(file, at, tag));
-    let checksum = crc32c::crc32c(&data);
-    let position = SnapshotPosition { snapshot, cursor };
-    Ok(Some(SnapshotChunk { position, next, data: data.into(), checksum }))
+    let Some(latest) = Offer::latest(data_dir)?.map(Arc::new) else { return Ok(None) };
+    let mut offers = store.offers.lock();
+    offers.retain(|offer| offer.whole != latest.whole);
+    offers.push_front(Arc::clone(&latest));
+    offers.truncate(MAX_OFFERS);
+    drop(offers);
+    let resume = resume.filter(|resume| latest.has(resume));
+    latest.chunk(store, resume.map(|resume| resume.cursor.clone()).unwrap_or_default()).map(Some)
 }
 
 /// Stores a chunk, and returns the cursor of the next one that this broker lacks. Blocks.
@@ -126,10 +181,8 @@ pub(crate) fn write_chunk(data_dir: &Path, chunk: &SnapshotChunk) -> io::Result<
     let incoming = data_dir.join(INCOMING);
     let (file, at) = decode_cursor(&chunk.position.cursor)?;
     if chunk.position.cursor.is_empty() {
-        if incoming.exists() {
-            fs::remove_dir_all(&incoming)?;
-        }
         fs::create_dir_all(incoming.join(RECORDS))?;
+        File::create(incoming.join(CHECKPOINT))?;
     }
     let listed = || {
         let checkpoint =
@@ -155,7 +208,11 @@ pub(crate) fn write_chunk(data_dir: &Path, chunk: &SnapshotChunk) -> io::Result<
     match chunk.next.as_deref().map(decode_cursor).transpose()? {
         Some((next @ 1.., 0)) => {
             let tag = tag_of(chunk.next.as_deref().unwrap_or_default());
-            let missing = first_missing(data_dir, &files.map_or_else(listed, Ok)?, next)?;
+            let files = files.map_or_else(listed, Ok)?;
+            if file == 0 {
+                prune(&incoming, &files)?;
+            }
+            let missing = first_missing(data_dir, &files, next)?;
             Ok(missing.map(|(file, at)| cursor_at(file, at, tag)))
         }
         _ => Ok(chunk.next.clone()),
@@ -187,7 +244,9 @@ pub(crate) fn complete(data_dir: &Path, snapshot: EntryId) -> io::Result<()> {
     if checkpoint.state.applied != snapshot {
         return Err(malformed("the checkpoint covers a different entry"));
     }
-    for (name, bytes) in files(&checkpoint) {
+    let files = files(&checkpoint);
+    prune(&incoming, &files)?;
+    for (name, bytes) in files {
         let path = incoming.join(RECORDS).join(&name);
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;

@@ -1,6 +1,7 @@
 //! Clusters of real processes: killed brokers, the console, and malformed requests. Kafka's own clients are
 //! in `tests/external`.
 
+mod disasters;
 mod forwarding;
 mod goals;
 mod limits;

@@ -93,7 +93,7 @@ pub(crate) enum BackupError {
 pub(crate) enum RestoreError {
     #[error("cannot restore {0}: {1}")]
     File(PathBuf, FileError),
-    #[error("{0} already holds data: move it away, or choose another --data-dir")]
+    #[error("{0} already holds data: move it away first")]
     Occupied(PathBuf),
     #[error(transparent)]
     Storage(#[from] OpenError),
@@ -160,7 +160,8 @@ impl Backup {
 impl Restore {
     pub(crate) fn run(self) -> Result<(), RestoreError> {
         let Self { file, data_dir } = self;
-        if import::own_directory(&data_dir, &data_dir).is_some() || Directory::has_begun(&data_dir)? {
+        let data_dir = import::own_directory(&data_dir, &data_dir).unwrap_or(data_dir);
+        if Directory::has_begun(&data_dir)? {
             return Err(RestoreError::Occupied(data_dir));
         }
         let mut tree = file::read(&file).map_err(|error| RestoreError::File(file, error))?;

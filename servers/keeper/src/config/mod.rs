@@ -1,5 +1,6 @@
 //! The settings of keeperd, validated once at startup.
 
+mod demands;
 pub mod flags;
 mod interface;
 mod pod;
@@ -159,7 +160,7 @@ impl Config {
             Err(error) => return Err(error.into()),
         };
         let pod = pod::apply(&mut flags)?;
-        let zookeeper::ImportedSettings { is_configured, is_tls_only, takeover, mut warnings } =
+        let zookeeper::ImportedSettings { is_configured, is_tls_only, takeover, unmet, mut warnings } =
             zookeeper::apply(file, environment, &mut flags)?;
         keep_other_ports_plain(&mut flags);
         let ensemble = ensemble_config(&flags)?;
@@ -168,7 +169,10 @@ impl Config {
         config.server.is_tls_only = is_tls_only;
         let source = if imports { takeover.apply(&mut config.server, &mut config.warnings) } else { None };
         config.server.pod = pod.map(|name| Pod::new(name, config.server.data_dir.clone()));
-        Ok(Startup { config, source })
+        match unmet {
+            Some(error) if !imports => Err(error),
+            unmet => Ok(Startup { config, source, unmet }),
+        }
     }
 
     fn from_flags(mut flags: Flags, warnings: Vec<String>) -> Result<Self, ConfigError> {

@@ -17,6 +17,9 @@ pub(crate) struct Startup {
     pub(crate) config: Config,
     /// ZooKeeper's directories, if the server takes their place.
     pub(crate) source: Option<Source>,
+    /// A setting of ZooKeeper that keeperd cannot honour. It is no mistake of usage, so it ends the start as refused
+    /// data does.
+    pub(crate) unmet: Option<ConfigError>,
 }
 
 impl Startup {

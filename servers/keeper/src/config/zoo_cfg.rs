@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use quorumkv_server::settings::expand_path;
 
-use quorumkv_secure::Mode;
-
 use super::ConfigError;
 use super::flags::Flags;
 use super::properties::Properties;
@@ -27,8 +25,6 @@ pub(super) fn path(name: &str, text: &str) -> Result<PathBuf, ConfigError> {
 /// Fills in the unset flags. Returns warnings that name each ignored key.
 pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<String>, ConfigError> {
     let (mut warnings, mut ignored, mut servers) = (Vec::new(), Vec::new(), Vec::new());
-    // Invalid flags are reported later.
-    let security = flags.security.settings().unwrap_or_default();
     for (key, text) in properties {
         let value = Value { key, text };
         // System properties have this prefix, which is optional in the file.
@@ -43,6 +39,9 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             "clientPortAddress" => fill(&mut flags.common.host, super::interface::address_of(text)),
             "secureClientPort" => fill(&mut flags.secure_port, value.number::<u16>()?),
             "metricsProvider.httpPort" => fill(&mut flags.common.admin_port, value.number::<u16>()?),
+            "metricsProvider.httpHost" => {
+                fill(&mut flags.common.admin_host, super::interface::address_of(text));
+            }
             "maxClientCnxns" => fill(&mut flags.max_client_cnxns, value.positive()?.unwrap_or(0_usize)),
             "maxCnxns" => fill(&mut flags.common.max_connections, value.positive()?),
             "snapCount" => fill(&mut flags.snapshot_txns, value.positive()?),
@@ -53,18 +52,6 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             "DigestAuthenticationProvider.superDigest" => fill(&mut flags.super_digest, text.clone()),
             "4lw.commands.whitelist" => fill(&mut flags.four_letter_words, words(text, &mut warnings)),
             "jute.maxbuffer" => fill(&mut flags.jute_maxbuffer, value.packet_limit(&mut warnings)?),
-            "sessionRequireClientSASLAuth" | "enforce.auth.enabled" if text.eq_ignore_ascii_case("true") => {
-                if security.login != Mode::Require {
-                    warnings.push(format!("{key} is not supported: clients are served without authentication unless --login is require"));
-                }
-            }
-            "sslQuorum" | "quorum.auth.enableSasl" if text.eq_ignore_ascii_case("true") => {
-                if security.tls == Mode::Off || security.ca.is_none() {
-                    warnings.push(format!(
-                        "{key} is not supported: connections between servers are neither encrypted nor authenticated without --secure"
-                    ));
-                }
-            }
             // See `take_servers`.
             "standaloneEnabled" => {}
             _ if key.starts_with("server.") => servers.push(format!("{key}={text}")),

@@ -10,7 +10,7 @@ use super::flags::Flags;
 use super::properties::{self, Properties};
 use super::settings::SettingError;
 use super::takeover::Takeover;
-use super::{ConfigError, zoo_cfg};
+use super::{ConfigError, demands, zoo_cfg};
 use crate::core::ensemble::Servers;
 
 /// The image's variables, and the corresponding keys of `zoo.cfg`.
@@ -21,6 +21,9 @@ const VARIABLES: [(&str, &str); 5] = [
     ("ZOO_STANDALONE_ENABLED", "standaloneEnabled"),
     ("ZOO_4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
 ];
+
+/// ZooKeeper's tick if its file names none. Its sample file and its image have keeperd's default.
+const DEFAULT_TICK_MS: &str = "3000";
 
 /// The variables with JVM options. Later ones win, as in `zkServer.sh`.
 const JVM_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
@@ -39,6 +42,8 @@ pub(super) struct ImportedSettings {
     /// Whether ZooKeeper would open no plaintext port.
     pub(super) is_tls_only: bool,
     pub(super) takeover: Takeover,
+    /// A setting that keeperd cannot honour.
+    pub(super) unmet: Option<ConfigError>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -112,6 +117,11 @@ pub(super) fn apply(
     }
     let takeover = Takeover::take(&mut properties)?;
     let own = flags.clone();
+    // Invalid flags are reported later.
+    let unmet = demands::check(&mut properties, &flags.security.settings().unwrap_or_default()).err();
+    if file.is_some() && !properties.contains_key("zookeeper.tickTime") {
+        properties.entry("tickTime".to_owned()).or_insert_with(|| DEFAULT_TICK_MS.to_owned());
+    }
     let mut warnings = zoo_cfg::apply(&properties, flags)?;
     if let Some(missing) = missing.filter(|_| !is_configured) {
         warnings.push(format!("ZOO_CONF_DIR is ignored: {} does not exist", missing.display()));
@@ -142,7 +152,7 @@ pub(super) fn apply(
                 .to_owned(),
         );
     }
-    Ok(ImportedSettings { is_configured, is_tls_only, takeover, warnings })
+    Ok(ImportedSettings { is_configured, is_tls_only, takeover, unmet, warnings })
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.

@@ -139,7 +139,12 @@ fn the_client_address_matches_zookeepers_choice() {
     assert_eq!(with(SERVERS, "clientPort=2181", &["--port", "9"]).expect("settings").port, 9);
 
     let (tls, portless) = (["--tls-cert", "c", "--tls-key", "k"], "server.1=a:1:2 server.2=b:1:2");
-    let is_tls_only = |list, extra| with(list, extra, &tls).expect("settings").is_tls_only;
+    assert!(
+        with(portless, "secureClientPort=2281", &tls).expect_err("it is open").contains("ssl.clientAuth")
+    );
+    let is_tls_only = |list, extra: &str| {
+        with(list, &format!("ssl.clientAuth=want {extra}"), &tls).expect("settings").is_tls_only
+    };
     assert!(is_tls_only(portless, "secureClientPort=2281"));
     assert!(!is_tls_only(portless, "secureClientPort=2281 clientPort=2181"));
     assert!(!is_tls_only(SERVERS, "secureClientPort=2281"));
@@ -171,15 +176,33 @@ fn a_connect_string_in_zookeeper_servers_is_ignored() {
 }
 
 #[test]
-fn an_unsupported_security_setting_has_its_own_warning() {
-    let warnings = |extra: String| {
-        parse(&["--data-dir", "d"], &[("ZOO_CFG_EXTRA", &extra)]).expect("settings").warnings.concat()
-    };
-    for key in ["sessionRequireClientSASLAuth", "enforce.auth.enabled", "sslQuorum", "quorum.auth.enableSasl"]
-    {
-        assert!(warnings(format!("{key}=true")).contains(&format!("{key} is not supported")), "{key}");
-        assert!(!warnings(format!("{key}=false")).contains("not supported"), "{key}");
+fn a_demand_that_is_not_met_ends_the_start() {
+    let with = |extra: &str| parse(&["--data-dir", "d"], &[("ZOO_CFG_EXTRA", extra)]);
+    for (key, demanding, harmless) in [
+        ("sessionRequireClientSASLAuth", "true", "false"),
+        ("zookeeper.enforce.auth.enabled", "TRUE", "false"),
+        ("sslQuorum", "true", "false"),
+        ("quorum.auth.serverRequireSasl", "true", "false"),
+        ("skipACL", "yes", "no"),
+        ("enforceQuota", "true", "false"),
+        ("DigestAuthenticationProvider.enabled", "false", "true"),
+        ("secureClientPortAddress", "10.0.0.1", "0.0.0.0"),
+        (
+            "authProvider.1",
+            "com.example.Provider",
+            "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
+        ),
+    ] {
+        assert!(with(&format!("{key}={demanding}")).is_err_and(|error| error.contains(key)), "{key}");
+        assert!(!with(&format!("{key}={harmless}")).expect(key).warnings.concat().contains(key), "{key}");
     }
+}
+
+#[test]
+fn a_file_without_a_tick_has_that_of_zookeeper() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = write(&folder, "zookeeper.properties", "dataDir=/d");
+    assert_eq!(parse(&["--config", &file], &[]).expect("valid").server.tick, Duration::from_secs(3));
 }
 
 #[test]

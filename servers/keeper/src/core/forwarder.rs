@@ -192,6 +192,7 @@ impl Keeper {
         let is_standalone = self.is_standalone();
         let leader = Leader::new(&self.state.tree, &self.settings, self.now, is_standalone);
         self.leader = Some(leader);
+        self.begin_formation();
         self.forwarder.link = None;
         self.use_link(LOCAL_LINK);
     }

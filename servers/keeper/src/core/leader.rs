@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use quorumkv_protocol::NodeId;
+use quorumkv_replica::Formation;
 
 use super::forwarding::{LOCAL_LINK, Refusal, SELF};
 use super::reconfig::PendingReconfig;
@@ -39,6 +40,8 @@ pub(super) struct Leader {
     /// The transactions to propose, in order.
     log: Vec<LoggedTxn>,
     pub(super) disk_full: bool,
+    /// Present until the ensemble has enough voters to serve.
+    pub(super) formation: Option<Formation>,
     pub(super) pending_reconfig: Option<PendingReconfig>,
     pub(super) reports: Reports,
     pub(super) begun_ms: u64,
@@ -83,6 +86,7 @@ impl Leader {
             reaped_ms: now.monotonic_ms,
             log: Vec::new(),
             disk_full: false,
+            formation: None,
             pending_reconfig: None,
             reports: Reports::default(),
             begun_ms: now.monotonic_ms,

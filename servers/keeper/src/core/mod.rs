@@ -20,6 +20,7 @@ mod audit;
 mod backup;
 mod confirmation;
 mod connection;
+mod formation;
 mod forwarder;
 mod forwarding;
 mod interface;
@@ -111,6 +112,8 @@ pub struct Keeper {
     resuming: HashMap<(i64, [u8; 16]), ConnectionId>,
     watches: Watches,
     connections: HashMap<ConnectionId, Connection>,
+    /// The size of the StatefulSet, or else no limit.
+    max_voters: usize,
     disk_full: bool,
     is_membership_changing: bool,
     /// An applied change whose watch events are not all delivered yet.
@@ -164,6 +167,7 @@ impl Keeper {
             resuming: HashMap::new(),
             watches: Watches::default(),
             connections: HashMap::new(),
+            max_voters: usize::MAX,
             disk_full: false,
             is_membership_changing: false,
             delivery: None,
@@ -279,7 +283,8 @@ impl Keeper {
 
     /// Accepts a member's forwarding link, if this server leads. Returns the link's epoch and number.
     pub fn open_link(&mut self, server: NodeId) -> Option<(Epoch, u32)> {
-        let leader = self.leader.as_mut().filter(|_| self.state.members.member(server).is_some())?;
+        let is_member = self.state.members.member(server).is_some();
+        let leader = self.leader.as_mut().filter(|leader| is_member && leader.formation.is_none())?;
         self.links += 1;
         leader.open_link(self.links, server);
         Some((self.opened, self.links))
@@ -386,8 +391,9 @@ impl Keeper {
     }
 
     fn tick(&mut self) {
+        self.advance_formation();
         let Self { leader, state, settings, now, notices, .. } = self;
-        if let Some(leader) = leader {
+        if let Some(leader) = leader.as_mut().filter(|leader| leader.formation.is_none()) {
             leader::LeaderContext { leader, state, settings, now: *now }.tick(notices);
         }
         self.drop_abandoned_backups();

@@ -62,6 +62,9 @@ impl Keeper {
 
     /// Creates or resumes a session.
     fn connect(&mut self, id: ConnectionId, request: &ConnectRequest) {
+        if self.is_forming() {
+            return self.close_connection(id);
+        }
         let (newest, has_leader) = (self.leader.as_ref().map(Leader::last_zxid), !self.has_no_quorum());
         let (min, max) = (self.settings.min_session_ms, self.settings.max_session_ms);
         let Some(connection) = self.connections.get_mut(&id) else { return };

@@ -116,6 +116,12 @@ pub(super) fn members(listed: &Servers, state: &State, settings: &Settings) -> S
     Servers(state.members.learners.iter().chain(&state.members.voters).filter_map(entry).collect())
 }
 
+/// The number of voters in the server's own list, unless a reconfiguration has replaced that.
+pub(super) fn listed_voters(state: &State, settings: &Settings) -> usize {
+    let listed = configured(settings).filter(|_| !has_stored_list(state));
+    listed.map_or(0, |servers| servers.0.values().filter(|server| !server.is_observer).count())
+}
+
 /// Whether a reconfiguration has stored a list.
 pub(super) fn has_stored_list(state: &State) -> bool {
     state.tree.get(CONFIG).and_then(stored).is_some()

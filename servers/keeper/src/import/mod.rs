@@ -83,6 +83,10 @@ pub(crate) fn prepare(source: &Source, server: &Config) -> Result<(), ImportErro
         return changed.map_or(Ok(()), |path| Err(ImportError::Diverged { path, own: own.clone() }));
     }
     let inventory = Inventory::take(&files)?;
+    if Directory::is_restored(own)? {
+        tracing::info!("starting from the restored backup, and not from ZooKeeper's files");
+        return Ok(inventory.write(own)?);
+    }
     let recovered = recover::recover(&files, source.checks);
     // This comes first, because a file that is being written also looks damaged.
     if let Some(path) = inventory.changed(&Files::list(source)?)? {

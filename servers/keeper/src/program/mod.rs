@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command, CommandFactory};
 use quorumkv_server::Program;
-use quorumkv_server::command_line::{frugal_runtime, subcommand};
+use quorumkv_server::command_line::{fail, frugal_runtime, subcommand};
 use quorumkv_server::open_files::fit_connections;
 use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
@@ -45,7 +45,7 @@ impl Program for Keeperd {
     }
 
     fn run(config: Config) -> Outcome {
-        CommandLine::run(Startup { config, source: None })
+        CommandLine::run(Startup { config, source: None, unmet: None })
     }
 }
 
@@ -74,7 +74,10 @@ impl Program for CommandLine {
         }
     }
 
-    fn run(Startup { config: Config { mut server, warnings, .. }, source }: Startup) -> Outcome {
+    fn run(Startup { config: Config { mut server, warnings, .. }, source, unmet }: Startup) -> Outcome {
+        if let Some(error) = unmet {
+            return Err(fail(PROFILE.name, &error.to_string(), 1));
+        }
         for warning in warnings {
             tracing::warn!("{warning}");
         }

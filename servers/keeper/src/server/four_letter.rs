@@ -85,7 +85,7 @@ pub(super) const fn respond_at_startup(word: Word) -> &'static str {
 pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, status: &mut Status) -> String {
     // A standalone server elects itself a moment after startup.
     let is_read_only = keeper.is_read_only();
-    let is_serving = keeper.has_leader() || status.is_standalone || is_read_only;
+    let is_serving = (keeper.has_leader() || status.is_standalone || is_read_only) && !keeper.is_forming();
     match word {
         Word::Ruok => "imok".to_owned(),
         Word::Isro if is_read_only => "ro".to_owned(),

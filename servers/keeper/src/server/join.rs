@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::owner::Event;
 use super::peers::{LocalServer, PeerPort};
+use super::starts::LedgerFile;
 use super::{Config, StartError, blocking, bootstrap, fail, interfaces, succession};
 use crate::core::Keeper;
 use crate::core::ensemble::{self, Address, Holdings, Provenance, Roster, Servers, Situation};
@@ -99,18 +100,20 @@ async fn open_directory(config: &Config, dialer: &Dialer) -> Result<(Directory, 
     let (dir, options, server) = (config.data_dir.clone(), config.storage.clone(), config.slot());
     let is_standalone = config.ensemble.as_ref().is_none_or(|list| list.servers.0.len() == 1);
     let open = move || -> Result<_, OpenError> {
-        Ok((Directory::open(&dir, options, server, is_standalone)?, Provenance::read(&dir)?))
+        let directory = Directory::open(&dir, options, server, is_standalone)?;
+        Ok((directory, Provenance::read(&dir)?, LedgerFile::new(&dir).read()))
     };
-    let (directory, provenance) = blocking(open).await??;
+    let (directory, provenance, ledger) = blocking(open).await??;
     if let Some(list) = config.ensemble.as_ref().filter(|_| !is_standalone) {
         check_owner(directory.identity(), list)?;
     }
     let mut situation = Situation::new(directory.identity().clone(), provenance, config.ensemble.clone());
+    situation.ledger = ledger;
     (situation.is_pod, situation.has_spent_rescue) = (config.pod.is_some(), has_spent_rescue);
     if !situation.identity.has_begun && situation.is_listed_alone() && situation.provenance.has_given_way {
         return Err(StartError::Ensemble(ensemble::Obstacle::NeedsList.to_string()));
     }
-    Ok((directory, LocalServer::new(situation)))
+    Ok((directory, LocalServer::new(situation, LedgerFile::new(&config.data_dir))))
 }
 
 /// Opens the peer port.

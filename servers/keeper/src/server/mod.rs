@@ -30,6 +30,7 @@ mod peers;
 mod pods;
 mod run;
 mod settings;
+mod starts;
 mod startup;
 mod subject;
 mod succession;

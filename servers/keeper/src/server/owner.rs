@@ -33,7 +33,7 @@ use super::locator::Locator;
 use super::notices::Notices;
 use super::outbox::OutboxBudget;
 use super::peers::LocalServer;
-use super::tasks::TaskResult;
+use super::tasks::{SnapshotSources, TaskResult};
 use super::{Config, PeerEvent};
 use crate::core::{ConnectionId, Input, Keeper, LeaderReply, LoginStep, Settings};
 use crate::storage::Storage;
@@ -81,6 +81,7 @@ pub(super) struct Owner {
     pod: Option<Pod>,
     discovery: Discovery,
     locator: Locator,
+    sources: SnapshotSources,
     foreign: LogLimit,
     /// Since when there has been no leader, and whether that was logged.
     leaderless: Option<(Instant, bool)>,
@@ -144,6 +145,7 @@ impl Owner {
             pod: config.pod.clone(),
             discovery: Discovery::default(),
             locator: Locator::default(),
+            sources: SnapshotSources::default(),
             foreign: LogLimit::default(),
             leaderless: None,
             events,
@@ -246,8 +248,10 @@ impl Owner {
         self.keeper.handle(self.clock.now(), Input::Tick);
         if let Some(pod) = &self.pod {
             pod.report(&self.host.replica().status(), self.host.replica().configuration());
+            self.keeper.limit_voters(pod.replicas().map_or(usize::MAX, usize::from));
         }
         self.local.set_reaches_all(self.reaches_all());
+        self.sources.expire();
         self.remember_list();
         self.locate_members();
         self.reconcile_members();
@@ -257,7 +261,9 @@ impl Owner {
 
     /// Logs once if this server has had no leader for some time.
     fn warn_of_no_leader(&mut self) {
-        if self.keeper.has_leader() || self.host.replica().status().stall.is_some() {
+        if (self.keeper.has_leader() && !self.keeper.is_forming())
+            || self.host.replica().status().stall.is_some()
+        {
             self.leaderless = None;
             return;
         }
@@ -269,7 +275,12 @@ impl Owner {
         let (reached, servers) =
             (self.host.replica().status().reachable, self.host.replica().configuration().voters.len());
         let read_only = self.keeper.is_read_only();
-        if !self.host.driver.is_voter(&self.keeper.state().members) {
+        if self.keeper.is_forming() {
+            tracing::warn!(
+                voters = servers,
+                "not serving until the other servers of --servers have copied the data, because a write would be on too few disks: start them, or list only those that exist"
+            );
+        } else if !self.host.driver.is_voter(&self.keeper.state().members) {
             tracing::info!(
                 "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`"
             );
@@ -278,7 +289,7 @@ impl Owner {
                 reached,
                 servers,
                 read_only,
-                "there is no leader: a majority of the servers must reach each other at the addresses of --servers"
+                "there is no leader: a majority of the servers must reach each other at the addresses of --servers. If a majority has lost its data, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"
             );
         } else {
             tracing::warn!(
@@ -367,7 +378,8 @@ impl Owner {
                 self.refresh_status();
                 let (values, metrics) =
                     (four_letter::values(&self.keeper, &self.status), self.keeper.metrics().clone());
-                let is_ready = self.keeper.has_leader() || self.status.is_standalone;
+                let is_ready =
+                    (self.keeper.has_leader() || self.status.is_standalone) && !self.keeper.is_forming();
                 let (stall, is_disk_full) =
                     (self.host.replica().status().stall, self.storage.is_nearly_full());
                 // The caller may be gone.

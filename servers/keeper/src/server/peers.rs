@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
+use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT, Reader, Writer};
 use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
 use quorumkv_node::{AddressBook, Dialer, Peers};
 use quorumkv_protocol::hello::{Hello, Role};
@@ -20,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 use super::PeerEvent;
 use super::forwarding;
 use super::owner::Event;
-use crate::core::ensemble::{Answer, ServerStatus, Situation, Survey};
+use super::starts::LedgerFile;
+use crate::core::ensemble::{Answer, Introduction, Ledger, ServerStatus, Situation, Survey};
 use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
 
@@ -30,6 +31,7 @@ pub(super) struct LocalServer {
     shared: Arc<Mutex<Shared>>,
     /// Cancelled to make the server stop, and start again within its process.
     pub(super) restart: CancellationToken,
+    pub(super) ledger_file: LedgerFile,
 }
 
 #[derive(Debug)]
@@ -41,9 +43,9 @@ struct Shared {
 }
 
 impl LocalServer {
-    pub(super) fn new(situation: Situation) -> Self {
+    pub(super) fn new(situation: Situation, ledger_file: LedgerFile) -> Self {
         let shared = Shared { situation, members: Configuration::UNKNOWN, reaches_all: false };
-        Self { shared: Arc::new(Mutex::new(shared)), restart: CancellationToken::new() }
+        Self { shared: Arc::new(Mutex::new(shared)), restart: CancellationToken::new(), ledger_file }
     }
 
     pub(super) fn situation(&self) -> Situation {
@@ -117,26 +119,50 @@ impl PeerHandler for PeerPort {
                 self.stopping.run_until_cancelled(served).await.unwrap_or(Ok(()))
             }
             Role::Client { .. } => {
-                let (_reader, mut writer) = handshake.accept().await?;
+                let (mut reader, mut writer) = handshake.accept().await?;
                 let Answer { introduction, status } = self.local.answer();
                 frames::send(&mut writer, &introduction).await?;
-                Ok(frames::send(&mut writer, &status).await?)
+                frames::send(&mut writer, &status).await?;
+                frames::send(&mut writer, &status.ledger).await?;
+                // A mere probe closes the connection here.
+                if let Ok(Ok(ledger)) = timeout(HELLO_TIMEOUT, frames::receive(&mut reader)).await {
+                    self.local.witness(ledger).await;
+                }
+                Ok(())
             }
         }
     }
 }
 
+async fn connect(dialer: &Dialer, address: &str) -> Result<(Reader, Writer), ConnectionError> {
+    let hello = Hello::new(None, Role::Client { name: "keeperd".to_owned() });
+    dialer.connect(address, &hello, 1 << 20).await.map(|(reader, writer, _)| (reader, writer))
+}
+
+/// Sends the start counters to another server, and waits until it has stored them and closes the connection.
+pub(super) async fn tell(dialer: &Dialer, address: &str, ledger: &Ledger) -> Result<(), ConnectionError> {
+    let (mut reader, mut writer) = connect(dialer, address).await?;
+    frames::send(&mut writer, ledger).await?;
+    frames::receive::<Introduction>(&mut reader).await?;
+    frames::receive::<ServerStatus>(&mut reader).await?;
+    frames::receive::<Option<Ledger>>(&mut reader).await?;
+    reader.begin().await
+}
+
 /// Asks another server who it is, and what it holds.
 pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Answer, ConnectionError> {
-    let hello = Hello::new(None, Role::Client { name: "keeperd".to_owned() });
-    let (mut reader, _writer, _) = dialer.connect(address, &hello, 1 << 20).await?;
+    let (mut reader, _writer) = connect(dialer, address).await?;
     let receive = async {
         let introduction = frames::receive(&mut reader).await?;
-        let status = match frames::receive(&mut reader).await {
+        let mut status: ServerStatus = match frames::receive(&mut reader).await {
             Ok(status) => status,
             // Older releases close the connection here, without ending TLS first.
             Err(ConnectionError::Closed | ConnectionError::Io(_)) => ServerStatus::default(),
             Err(error) => return Err(error),
+        };
+        status.ledger = match frames::receive(&mut reader).await {
+            Err(ConnectionError::Closed | ConnectionError::Io(_)) => None,
+            ledger => ledger?,
         };
         Ok(Answer { introduction, status })
     };

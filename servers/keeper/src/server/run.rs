@@ -138,6 +138,12 @@ impl Run {
             watched.restart.run_until_cancelled(succession::watch(&watched, &dialer)).await;
             stop.cancel();
         });
+        let (local, dialer, stop) =
+            (joined.local.clone(), joined.host.peers.dialer.clone(), stopping.clone());
+        tasks.spawn(async move {
+            stop.run_until_cancelled(local.keep_counting(&dialer)).await;
+            local.count(&dialer, local.situation().contacts(), false).await;
+        });
         admin.owner.get_or_init(|| events_in.clone());
         let addresses = ports.addresses;
         let (status, outboxes) = ports.serve_clients(config, &shutdown);

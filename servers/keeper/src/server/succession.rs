@@ -63,9 +63,13 @@ pub(super) async fn settle(
         let may_shrink = situation.is_listed_alone() && !situation.is_sole_voter();
         let patience = if may_shrink { HELLO_TIMEOUT } else { START_PATIENCE };
         let (survey, _) = survey(dialer, situation.contacts(), patience).await;
-        let held = Arc::clone(&holdings);
+        let (held, is_confirmed) = (Arc::clone(&holdings), situation.is_confirmed_by(&survey));
+        let witnesses = survey.answers.keys().cloned().collect();
         match blocking(move || situation.decide(&survey, &held)).await? {
-            Verdict::Serve => return Ok(Some(storage)),
+            Verdict::Serve => {
+                local.count(dialer, witnesses, is_confirmed).await;
+                return Ok(Some(storage));
+            }
             Verdict::Store(provenance) => store(config, local, provenance).await?,
             Verdict::Wait(obstacle) => {
                 report(obstacle, &mut reported);
@@ -144,7 +148,8 @@ fn report(obstacle: Obstacle, last: &mut Option<(Obstacle, Instant)>) {
         return;
     }
     match obstacle {
-        Obstacle::Pending(_) | Obstacle::Retired => tracing::info!("{obstacle}"),
+        Obstacle::Pending(_) => tracing::info!("{obstacle}"),
+        Obstacle::Retired => tracing::warn!("{obstacle}"),
         _ => tracing::error!("{obstacle}"),
     }
     *last = Some((obstacle, Instant::now()));

@@ -1,6 +1,8 @@
 //! The keeper's side of snapshot transfers.
 
+use std::collections::HashMap;
 use std::io;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorumkv_node::snapshots::{Snapshots, Unavailable};
@@ -12,6 +14,32 @@ use crate::core::txn::LoggedTxn;
 use crate::storage::{SnapshotMeta, SnapshotReceiver, SnapshotSource};
 
 pub(super) type TaskResult = quorumkv_node::snapshots::TaskResult<LoggedTxn, Box<(State, SnapshotMeta)>>;
+
+/// A snapshot that was not read for this long is released, because it may be the last use of its file.
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The snapshot that each peer is copying, and when it was last read. A newer one would restart the copy.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotSources(HashMap<NodeId, (SnapshotSource, Instant)>);
+
+impl SnapshotSources {
+    /// The snapshot of this position, or else the newest.
+    pub(super) fn get(
+        &mut self,
+        to: NodeId,
+        resume: Option<&SnapshotPosition>,
+        newest: impl FnOnce() -> Option<SnapshotSource>,
+    ) -> Option<SnapshotSource> {
+        let held = self.0.remove(&to).map(|(source, _)| source);
+        let source = held.filter(|held| resume.is_some_and(|it| it.snapshot == held.id())).or_else(newest)?;
+        self.0.insert(to, (source.clone(), Instant::now()));
+        Some(source)
+    }
+
+    pub(super) fn expire(&mut self) {
+        self.0.retain(|_, (_, used)| used.elapsed() < IDLE_TIMEOUT);
+    }
+}
 
 /// The snapshot to send, and the receiver of a peer's.
 pub(super) struct Transfer(pub(super) Option<SnapshotSource>, pub(super) SnapshotReceiver);

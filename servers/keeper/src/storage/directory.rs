@@ -16,7 +16,8 @@ const LAYOUT: Layout = Layout {
     identity: "format",
     data: &[LOG, SNAPSHOTS],
     is_own: |name| {
-        ["node.json", "node.json.new", "log.new", "snapshots.new"].contains(&name)
+        ["node.json", "node.json.new", "log.new", "snapshots.new", "starts.json", "starts.json.new"]
+            .contains(&name)
             || ["myid", "initialize", "zookeeper_server.pid"].contains(&name)
             || name.contains(".cfg.dynamic")
     },

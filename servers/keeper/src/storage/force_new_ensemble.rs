@@ -50,6 +50,12 @@ impl Directory {
         Ok(dir.join("format").exists() && DataDirectory::open(dir, &super::Faults::default())?.has_begun()?)
     }
 
+    /// Whether this directory holds a restored tree, with which its server has yet to begin.
+    pub(crate) fn is_restored(dir: &Path) -> Result<bool, OpenError> {
+        let provenance = Provenance::read(dir)?;
+        Ok(provenance.is_candidate && provenance.lineage.begun_ms > 0)
+    }
+
     /// Stores a tree in a directory that [has not begun](Self::has_begun), atomically. When the listed servers
     /// start, they form an ensemble with the tree of the highest rank.
     ///

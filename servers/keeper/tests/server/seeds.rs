@@ -1,4 +1,8 @@
-//! Servers that begin with imported or restored trees.
+//! Servers that begin with imported or restored trees, or with an older copy of their directory.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use quorumkv_keeper::server::Server;
 use quorumkv_keeper::storage::{Directory, Seed};
@@ -54,4 +58,38 @@ async fn a_repeated_import_joins_the_ensemble_with_its_later_writes() {
     seed(&ensemble, 1, 5, Seed::Import);
     ensemble.restart(1).await;
     expect_root(&ensemble, b"later").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_of_a_directory_does_not_outvote_a_write() {
+    let mut ensemble = Ensemble::start(3).await;
+    let (data, top) = (ensemble.settings(2).data_dir, tempfile::tempdir().expect("a directory"));
+    let copy = |from: &Path, to: &Path| {
+        assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("cp runs").success());
+    };
+    ensemble.client(2).await.set("/", b"early").await.expect("set");
+    ensemble.stop(2).await;
+    copy(&data, &top.path().join("copy"));
+    ensemble.restart(2).await;
+    ensemble.stop(3).await;
+    ensemble.client(1).await.set("/", b"late").await.expect("set");
+    ensemble.stop_all().await;
+    std::fs::remove_dir_all(&data).expect("removed");
+    copy(&top.path().join("copy"), &data);
+    ensemble.restart(3).await;
+    let (stale, provenance) =
+        (tokio::spawn(Server::start(ensemble.settings(2))), data.join("provenance.json"));
+    let is_marked =
+        || std::fs::read_to_string(&provenance).is_ok_and(|it| it.contains(r#""is_older_copy": true"#));
+    let begun = Instant::now();
+    while !is_marked() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "the copy is not recognised");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    ensemble.restart(1).await;
+    let rejoined = stale.await.expect("no panic").expect("started");
+    let mut client = ensemble.client(3).await;
+    client.sync("/").await;
+    assert_eq!(client.get("/").await, Ok(b"late".to_vec()));
+    rejoined.stop().await.expect("stopped");
 }

@@ -187,7 +187,10 @@ async fn a_zoo_cfg_without_a_plain_port_opens_that_on_loopback_only() {
         let dir = tempfile::tempdir().expect("a directory");
         let (secure, file) =
             (secure(dir.path(), &Authority::new("servers"), None), dir.path().join("zoo.cfg"));
-        let text = format!("dataDir={}/data\nsecureClientPort=2281\n{plain}", dir.path().display());
+        let text = format!(
+            "dataDir={}/data\nsecureClientPort=2281\nssl.clientAuth=none\n{plain}",
+            dir.path().display()
+        );
         std::fs::write(&file, text).expect("written");
         let flags = [("config", &file), ("tls-cert", &secure.certificate), ("tls-key", &secure.key)];
         let flags = flags.map(|(flag, path)| format!("--{flag}={}", path.display()));

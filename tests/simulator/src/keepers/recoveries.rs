@@ -15,7 +15,7 @@ use super::world::World;
 use crate::cluster::Cluster;
 
 /// The number of recoveries.
-pub(super) const RECOVERIES: usize = 8;
+pub(super) const RECOVERIES: usize = 10;
 
 /// Long enough for servers to probe each other, and to elect a leader if they will.
 const PAUSE: u64 = 2 * SECOND;
@@ -38,6 +38,8 @@ impl World {
             Self::leftover_rescue,
             Self::rescue_without_lineage,
             Self::all_disks_are_lost,
+            Self::older_copy_returns,
+            Self::sole_voter_awaits_its_list,
         ];
         self.send_clients_away();
         self.pause();
@@ -181,6 +183,45 @@ impl World {
         self.expect_ensemble(&trio);
     }
 
+    /// A disk is rolled back to before a write. The server that has missed that write must not win with its vote.
+    fn older_copy_returns(&mut self, trio @ [a, b, c]: Trio) {
+        self.stop(&[b]);
+        let server = self.server(self.at(b));
+        let copy = (server.storage.saved.clone(), server.storage.disk.synced.clone(), server.ledger.clone());
+        self.launch(&[b], &trio);
+        self.expect_ensemble(&trio);
+        self.stop(&[c]);
+        self.write(a);
+        self.stop(&[a, b]);
+        let server = self.server(self.at(b));
+        (server.storage.saved, server.storage.disk.synced, server.ledger) = copy;
+        server.storage.disk.written = server.storage.disk.synced.clone();
+        let mut order = [b, c];
+        self.rng.shuffle(&mut order);
+        for number in order {
+            self.launch(&[number], &trio);
+            self.pause();
+        }
+        self.launch(&[a], &trio);
+        self.expect_ensemble(&trio);
+    }
+
+    /// A rescued server with a list of three takes no write while the others are down.
+    fn sole_voter_awaits_its_list(&mut self, trio @ [a, b, c]: Trio) {
+        self.stop(&trio);
+        self.wipe(&[b, c]);
+        self.try_rescue(self.at(a)).expect("no quorum runs");
+        self.launch(&[a], &trio);
+        self.pause();
+        let zxid = |world: &Self| world.keeper(world.at(a)).map(|keeper| keeper.tree().last_zxid());
+        let before = zxid(self);
+        self.connect_client(a);
+        self.pause();
+        assert!(zxid(self) == before, "a write is acknowledged on one of three disks");
+        self.launch(&[b, c], &trio);
+        self.expect_ensemble(&trio);
+    }
+
     fn start_stale_server(&mut self, [a, b, c]: Trio) {
         self.stop(&[a]);
         self.write(b);
@@ -240,8 +281,12 @@ impl World {
     /// Opens a session whose replies nobody reads.
     fn open_session(&mut self, number: u8) -> (NodeId, ConnectionId) {
         self.until(CHANGE_WITHIN, "there is no leader after a recovery", |world| {
-            world.keeper(world.at(number)).is_some_and(Keeper::has_leader)
+            world.keeper(world.at(number)).is_some_and(|keeper| keeper.has_leader() && !keeper.is_forming())
         });
+        self.connect_client(number)
+    }
+
+    fn connect_client(&mut self, number: u8) -> (NodeId, ConnectionId) {
         self.connection_names += 1;
         let (id, connection) = (self.at(number), ConnectionId(self.connection_names));
         self.client_opens(id, connection);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use quorumkv_driver::Driver;
 use quorumkv_keeper::core::acl::digest;
-use quorumkv_keeper::core::ensemble::{Bootstrap, Provenance, Servers};
+use quorumkv_keeper::core::ensemble::{Bootstrap, Ledger, Provenance, Servers};
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::core::txn::LoggedTxn;
 use quorumkv_keeper::core::{ConnectionId, Effects, Input, Keeper, Notice, Now, Settings};
@@ -37,6 +37,7 @@ pub(super) struct Server {
     pub(super) number: u8,
     pub(super) identity: Identity,
     pub(super) provenance: Provenance,
+    pub(super) ledger: Ledger,
     /// Whether it is started with `--rescue` and a directory that was rescued before.
     pub(super) has_spent_rescue: bool,
     pub(super) presence: Option<Presence>,
@@ -72,6 +73,7 @@ impl Server {
             number,
             identity,
             provenance: Provenance::default(),
+            ledger: Ledger::default(),
             has_spent_rescue: false,
             presence: None,
             list,

@@ -60,12 +60,27 @@ impl World {
         if server.bootstrap.is_some() {
             self.bootstrap_with(id, &situation, &survey);
         } else if let Some(presence) = server.presence.as_ref().filter(|_| server.process.is_none()) {
-            self.carry_out(id, situation.decide(&survey, &presence.holdings));
+            let verdict = situation.decide(&survey, &presence.holdings);
+            if verdict == Verdict::Serve && situation.is_confirmed_by(&survey) {
+                self.count_start(id, &situation);
+            }
+            self.carry_out(id, verdict);
         } else if situation.must_stop(&survey) {
             self.restart(id);
         } else if let Some(provenance) = situation.remember_list() {
             self.server(id).provenance = provenance;
         }
+    }
+
+    /// Raises a server's counter, and tells those that answer probes.
+    fn count_start(&mut self, id: NodeId, situation: &Situation) {
+        let Some(ledger) = situation.counted() else { return };
+        for other in self.others(id) {
+            if let Some(witness) = self.situation(other) {
+                self.server(other).ledger = witness.witnessed(&ledger);
+            }
+        }
+        self.server(id).ledger = ledger;
     }
 
     /// Rescues a stopped server, unless that is refused. Returns its stopped successor.
@@ -168,7 +183,7 @@ impl World {
         let holdings = Holdings::new(state, &entries);
         let list = server.list.clone().map(|servers| Config { server: server.number, servers });
         let mut situation = Situation::new(server.identity.clone(), server.provenance.clone(), list);
-        situation.has_spent_rescue = server.has_spent_rescue;
+        (situation.has_spent_rescue, situation.ledger) = (server.has_spent_rescue, server.ledger.clone());
         if server.identity.has_begun {
             situation.loaded(&holdings);
         }
@@ -178,6 +193,7 @@ impl World {
     fn situation(&self, id: NodeId) -> Option<Situation> {
         let server = &self.servers[&id];
         let mut situation = server.presence.as_ref()?.situation.clone();
+        situation.ledger.clone_from(&server.ledger);
         if let Some(process) = &server.process {
             let (keeper, replica) = (&process.keeper, &process.driver.replica);
             situation.runs(

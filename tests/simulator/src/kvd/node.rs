@@ -11,8 +11,8 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::peer::SnapshotChunk;
+use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::{
     DigestTask, Effects, Input, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
@@ -87,15 +87,6 @@ pub(crate) enum Job {
     Apply(Vec<Arc<Entry>>),
     WriteChunk(SnapshotChunk),
     Install(EntryId),
-}
-
-/// A peer's request for a snapshot chunk.
-#[derive(Debug)]
-pub(crate) struct ChunkRequest {
-    pub(crate) to: NodeId,
-    pub(crate) correlation: u64,
-    pub(crate) epoch: Epoch,
-    pub(crate) resume: Option<SnapshotPosition>,
 }
 
 impl Process {

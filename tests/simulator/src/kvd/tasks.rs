@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply};
-use quorumkv_replica::{Input, LogRead, Outgoing, Task, is_outdated};
+use quorumkv_protocol::peer::SnapshotPosition;
+use quorumkv_replica::{Input, LogRead, Task};
 
-use crate::kvd::node::{ChunkRequest, Job};
+use crate::kvd::node::Job;
 use crate::kvd::plan::Plan;
 use crate::kvd::world::{Event, World};
 use crate::model::store::Staged;
@@ -26,10 +26,9 @@ impl World {
         let pause = self.rng.u64(50..=self.plan.task);
         match task {
             Task::ReadLog(read) => self.schedule(pause, Event::LogRead(id, incarnation, read)),
-            Task::ServeChunk { to, correlation, epoch, resume } => {
+            Task::ReadChunk { to, resume } => {
                 self.invariants.serves(id, &self.nodes[&id]);
-                let request = ChunkRequest { to, correlation, epoch, resume };
-                self.schedule(pause, Event::ServeChunk(id, incarnation, request));
+                self.schedule(pause, Event::ReadChunk(id, incarnation, to, resume));
             }
             Task::WriteChunk(chunk) => self.begin(id, Job::WriteChunk(chunk)),
             Task::Install { snapshot } => self.begin(id, Job::Install(snapshot)),
@@ -118,15 +117,19 @@ impl World {
         }
     }
 
-    pub(crate) fn serve_chunk(&mut self, id: NodeId, incarnation: u64, request: ChunkRequest) {
+    pub(crate) fn read_chunk(
+        &mut self,
+        id: NodeId,
+        incarnation: u64,
+        to: NodeId,
+        resume: Option<SnapshotPosition>,
+    ) {
         let (forget, size) = (self.chance(1, 40) && !self.healed, self.plan.chunk);
-        let spoken = self.nodes[&request.to].protocol;
         let node = self.nodes.get_mut(&id).expect("a node that is asked is there");
         if !node.is_running(incarnation) {
             return;
         }
         let Some(process) = &mut node.process else { return };
-        let ChunkRequest { to, correlation, epoch, resume } = request;
         if forget {
             process.serving.clear();
         }
@@ -149,12 +152,6 @@ impl World {
                 })
             }
         };
-        // As in kvd: the cluster may have been upgraded between the request and the snapshot.
-        let required = process.store.borrow().settings.protocol;
-        let reply = match chunk.filter(|_| !is_outdated(Some(spoken), required)) {
-            Some(chunk) => PropagateReply::Chunk { epoch, chunk },
-            None => PropagateReply::Unavailable { epoch },
-        };
-        self.send(id, Outgoing { to, envelope: PeerEnvelope { correlation, body: reply.into() } });
+        self.input(id, Input::ChunkRead { to, chunk });
     }
 }

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::ChangeRequest;
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::peer::PeerEnvelope;
+use quorumkv_protocol::peer::{PeerEnvelope, SnapshotPosition};
 use quorumkv_replica::{Election, Input, LogRead, PersistId, Timestamp, Token};
 
 use crate::kvd::applications::{Applications, Replay};
@@ -16,7 +16,7 @@ use crate::kvd::clients::Clients;
 use crate::kvd::faults::{Fault, Occurrence};
 use crate::kvd::invariants::Invariants;
 use crate::kvd::members::Members;
-use crate::kvd::node::{ChunkRequest, Node};
+use crate::kvd::node::Node;
 use crate::kvd::plan::Plan;
 use crate::kvd::shrink::Reduction;
 use crate::kvd::summary::Summary;
@@ -52,7 +52,7 @@ pub(crate) enum Event {
     /// The oldest of the node's jobs is done.
     JobDone(NodeId, u64),
     LogRead(NodeId, u64, LogRead),
-    ServeChunk(NodeId, u64, ChunkRequest),
+    ReadChunk(NodeId, u64, NodeId, Option<SnapshotPosition>),
     Report(NodeId, u64, Input),
     ClientStep(u64),
     ClientArrives(Token),
@@ -206,7 +206,7 @@ impl World {
             Event::Synced(node, incarnation, batch) => self.synced(node, incarnation, batch),
             Event::JobDone(node, incarnation) => self.job_done(node, incarnation),
             Event::LogRead(node, incarnation, read) => self.log_read(node, incarnation, read),
-            Event::ServeChunk(node, incarnation, request) => self.serve_chunk(node, incarnation, request),
+            Event::ReadChunk(node, incarnation, to, resume) => self.read_chunk(node, incarnation, to, resume),
             Event::Report(node, incarnation, input) => {
                 if self.nodes[&node].is_running(incarnation) {
                     self.input(node, input);

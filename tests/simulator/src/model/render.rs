@@ -300,7 +300,7 @@ fn log_read(read: &LogRead) -> String {
 fn task(task: &Task) -> String {
     match task {
         Task::ReadLog(read) => format!("read {}", log_read(read)),
-        Task::ServeChunk { to, resume, .. } => {
+        Task::ReadChunk { to, resume } => {
             let from = resume.as_ref().map_or("a new snapshot".to_owned(), position);
             format!("serve {} {from}", node(*to))
         }
@@ -432,6 +432,7 @@ pub(crate) fn input(input: &Input) -> String {
         Input::Read { token, key, .. } => format!("t{}: read {}", token.0, text(key)),
         Input::Barrier { token, .. } => format!("t{}: barrier", token.0),
         Input::LogRead { read, entries } => format!("got {} {}", entries.len(), log_read(read)),
+        Input::ChunkRead { to, .. } => format!("read a chunk for {}", node(*to)),
         Input::ChunkWritten { snapshot, next } => format!("stored snapshot {} up to {next:?}", id(*snapshot)),
         Input::ChunkRejected { snapshot } => format!("rejected snapshot {}", id(*snapshot)),
         Input::Installed { snapshot } => format!("installed snapshot {}", id(*snapshot)),

@@ -7,7 +7,9 @@ use quorumkv_driver::{Driver, Host};
 use quorumkv_node::host::log_step_down;
 use quorumkv_node::snapshots::Unavailable;
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp, footprint};
+use quorumkv_replica::{
+    Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp, footprint,
+};
 
 use super::{Owner, now};
 use crate::core::log::Change;
@@ -126,8 +128,12 @@ impl Owner {
     pub(super) fn on_done(&mut self, result: TaskResult) -> io::Result<()> {
         match result {
             TaskResult::Input(input) => self.host.handle(input),
-            TaskResult::Served(Err(Unavailable::NeedsSnapshot)) => self.checkpoints.request_now(),
-            TaskResult::Served(_) => self.checkpoints.hold(),
+            TaskResult::Chunk(to, chunk) => {
+                if chunk == Err(Unavailable::NeedsSnapshot) {
+                    self.checkpoints.request_now();
+                }
+                self.host.handle(Input::ChunkRead { to, chunk: chunk.ok() });
+            }
             TaskResult::Installed(snapshot, installed) => {
                 installed.map_err(io::Error::other)?;
                 self.checkpoints.adopt(snapshot);

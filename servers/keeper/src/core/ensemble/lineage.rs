@@ -50,6 +50,8 @@ pub struct Provenance {
     pub lineage: Lineage,
     /// Whether its removal from the ensemble is committed.
     pub is_removed: bool,
+    /// Whether another server has shown that this directory is an older copy.
+    pub(crate) is_older_copy: bool,
     /// Whether a rescue has copied this data. That mark is a file of its own, which an operator can delete.
     #[serde(skip)]
     pub is_rescued: bool,

@@ -2,6 +2,7 @@
 
 mod bootstrap;
 mod identity;
+mod ledger;
 mod lineage;
 mod roster;
 mod servers;
@@ -12,6 +13,7 @@ mod verdict;
 
 pub use bootstrap::{Bootstrap, Introduction, Step, introduce};
 pub use identity::{Ensemble, Identity, InitialMember};
+pub use ledger::Ledger;
 pub use lineage::{Holdings, Lineage, Provenance};
 pub use quorumkv_replica::TargetMembers;
 pub use roster::Roster;

@@ -8,7 +8,7 @@ use quorumkv_protocol::{ClusterId, EntryId};
 
 use super::survey::Phase;
 use super::{
-    Answer, Config, Holdings, Identity, Lineage, Provenance, Roster, ServerStatus, Survey, introduce,
+    Answer, Config, Holdings, Identity, Ledger, Lineage, Provenance, Roster, ServerStatus, Survey, introduce,
 };
 use crate::core::server_list::has_stored_list;
 use crate::core::state::State;
@@ -20,6 +20,8 @@ pub struct Situation {
     pub identity: Identity,
     /// Its stored provenance.
     pub provenance: Provenance,
+    /// Its stored start counters.
+    pub ledger: Ledger,
     /// Whether a StatefulSet decides the members, instead of the list.
     pub is_pod: bool,
     /// Whether `--rescue` names a directory that was rescued before.
@@ -36,10 +38,11 @@ pub struct Situation {
 impl Situation {
     /// A server that has yet to read its data.
     #[must_use]
-    pub const fn new(identity: Identity, provenance: Provenance, list: Option<Config>) -> Self {
+    pub fn new(identity: Identity, provenance: Provenance, list: Option<Config>) -> Self {
         Self {
             identity,
             provenance,
+            ledger: Ledger::default(),
             is_pod: false,
             has_spent_rescue: false,
             list,
@@ -90,7 +93,10 @@ impl Situation {
             has_leader: self.has_leader,
             is_sole_voter: self.is_sole_voter(),
             is_candidate: self.provenance.is_candidate,
-            is_retired: self.provenance.is_removed || self.provenance.is_rescued,
+            is_retired: self.provenance.is_removed
+                || self.provenance.is_rescued
+                || self.provenance.is_older_copy,
+            ledger: Some(self.ledger.clone()),
             rival: self.provenance.rival.as_ref().map(|(ensemble, _)| *ensemble),
         };
         Answer { introduction: introduce(slot, &servers, &self.identity, applied), status }
@@ -143,6 +149,11 @@ impl Situation {
             has_given_way: self.provenance.has_given_way || !self.is_empty(),
             ..Provenance::default()
         }
+    }
+
+    /// Whether its replica runs, and follows a leader that has a quorum.
+    pub(crate) const fn has_leader(&self) -> bool {
+        self.has_leader
     }
 
     /// Whether replicas may connect. A server without a list only answers probes.

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use quorumkv_mutants::mutant;
 
 use super::survey::Phase;
-use super::{Answer, Holdings, Obstacle, Provenance, Situation, Survey, Verdict};
+use super::{Answer, Holdings, Lineage, Obstacle, Provenance, Situation, Survey, Verdict};
 
 impl Situation {
     /// Decides what a server that has begun, and has [loaded](Self::loaded) these holdings, does with them.
@@ -61,6 +61,9 @@ impl Situation {
         if self.provenance.is_candidate {
             return Some(self.compare_seeds(survey));
         }
+        if let Some(verdict) = self.compare_ledgers(survey) {
+            return Some(verdict);
+        }
         if self.is_empty() {
             return self.leave_lost_ensemble(survey);
         }
@@ -95,7 +98,9 @@ impl Situation {
             let Some(Answer { status, .. }) = survey.answers.get(&voter.peer_address()) else {
                 return pending;
             };
-            let is_better = (status.lineage.seed, Reverse(slot)) > (own.seed, Reverse(list.server));
+            // A restore is an operator's later decision, whatever the zxids in ZooKeeper's files.
+            let rank = |lineage: &Lineage, slot| (lineage.begun_ms > 0, lineage.seed, Reverse(slot));
+            let is_better = rank(&status.lineage, slot) > rank(own, list.server);
             if is_observer || (status.is_candidate && is_better) {
                 return pending;
             }
@@ -121,7 +126,8 @@ impl Situation {
         let is_lost = self.contacts().iter().all(is_empty) && !self.members.is_quorum(is_present);
         let is_replaced = self.strangers(survey).any(|(at, it)| self.is_listed(at) && survey.is_joinable(it))
             && !self.fellows(survey).any(|(_, it)| survey.is_joinable(it));
-        (is_lost || is_replaced || self.provenance.is_removed).then_some(Verdict::Rejoin)
+        (is_lost || is_replaced || self.provenance.is_removed || self.provenance.is_older_copy)
+            .then_some(Verdict::Rejoin)
     }
 
     /// A server that meets a newer ensemble joins it, unless that could lose a write.
@@ -155,10 +161,10 @@ impl Situation {
         })
     }
 
-    /// Removed or rescued data never votes again. It may be the last copy until a leader is seen.
+    /// Removed or rescued data never votes again, nor does an older copy. It may be the last copy until a leader is seen.
     fn stay_retired(&self, survey: &Survey) -> Option<Verdict> {
-        let Provenance { is_removed, is_rescued, .. } = self.provenance;
-        if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued) {
+        let Provenance { is_removed, is_rescued, is_older_copy, .. } = self.provenance;
+        if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued && !is_older_copy) {
             return None;
         }
         let is_led = |it: &Answer| it.status.has_leader || it.status.phase == Phase::Unknown;
@@ -167,7 +173,7 @@ impl Situation {
         } else if !is_rescued && self.fellows(survey).any(|(at, it)| self.is_listed(at) && is_led(it)) {
             Verdict::Rejoin
         } else {
-            Verdict::Wait(Obstacle::Retired)
+            Verdict::Wait(if is_older_copy { Obstacle::OlderCopy } else { Obstacle::Retired })
         })
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumkv_protocol::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::{Introduction, Lineage};
+use super::{Introduction, Ledger, Lineage};
 
 /// How far a server has come since its start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -31,10 +31,13 @@ pub struct ServerStatus {
     pub(super) has_leader: bool,
     pub(super) is_sole_voter: bool,
     pub(crate) is_candidate: bool,
-    /// Whether the server was removed or rescued, and so never votes again.
+    /// Whether the server was removed or rescued, or is an older copy, and so never votes again.
     pub(super) is_retired: bool,
     /// The ensemble that it refuses to give way to.
     pub(super) rival: Option<ClusterId>,
+    /// Its start counters, if its release has any. They follow as a message of their own.
+    #[serde(skip)]
+    pub(crate) ledger: Option<Ledger>,
 }
 
 /// The answer to a probe.

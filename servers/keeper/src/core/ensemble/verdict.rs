@@ -58,4 +58,9 @@ pub enum Obstacle {
         "this server was removed from its ensemble, or its data was rescued: it waits to be added, which needs a running server of the current ensemble in --servers. If none is left, use --rescue"
     )]
     Retired,
+    /// Another server has seen a later start of this one.
+    #[error(
+        "refusing to vote: this data directory is an older copy, which lacks the votes since. The server joins as a new one as soon as a majority of the others runs. If none is left, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"
+    )]
+    OlderCopy,
 }

@@ -279,3 +279,15 @@ async fn a_server_that_has_set_its_data_aside_does_not_import_again() {
     let Err(error) = Server::start(config).await else { panic!("it serves the tree from before the move") };
     assert!(error.to_string().contains(&Obstacle::NeedsList.to_string()), "{error}");
 }
+
+#[tokio::test]
+async fn a_restored_backup_is_not_replaced_by_the_files_of_zookeeper() {
+    let zookeeper = ZooKeeper::of(&History::random(8, 9));
+    let Source { data_dir, log_dir, .. } = &zookeeper.source;
+    let config = Config { port: 0, ..Config::new(own_directory(data_dir, log_dir).expect("taken over")) };
+    Directory::seed(&config.data_dir, &config.storage, Tree::new(), (0, 0), Seed::Restore).expect("restored");
+    prepare(&zookeeper.source, &config).expect("nothing is imported");
+    assert!(Directory::is_restored(&config.data_dir).expect("readable"));
+    Server::start(config.clone()).await.expect("started").stop().await.expect("stopped");
+    prepare(&zookeeper.source, &config).expect("nothing has changed");
+}

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use quorumkv_driver::{Driver, Host};
 use quorumkv_node::host::log_step_down;
-use quorumkv_replica::{Degraded, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp};
+use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp};
 
 use super::Owner;
 use crate::core::txn::LoggedTxn;
@@ -57,7 +57,12 @@ impl Host<Keeper> for Owner {
     }
 
     fn start(&mut self, task: Task) {
-        let source = if matches!(task, Task::ServeChunk { .. }) { self.storage.source() } else { None };
+        let source = match &task {
+            Task::ReadChunk { to, resume } => {
+                self.sources.get(*to, resume.as_ref(), || self.storage.source())
+            }
+            _ => None,
+        };
         let transfer = Transfer(source, self.storage.incoming());
         self.host.start(task, self.storage.reader(), transfer, self.done.0.clone());
     }
@@ -84,7 +89,7 @@ impl Owner {
     pub(super) fn on_task_result(&mut self, result: TaskResult) {
         match result {
             TaskResult::Input(input) => self.host.handle(input),
-            TaskResult::Served(_) => {}
+            TaskResult::Chunk(to, chunk) => self.host.handle(Input::ChunkRead { to, chunk: chunk.ok() }),
             TaskResult::Installed(_, Err(reason)) => self.storage.fail(&reason),
             TaskResult::Installed(snapshot, Ok(installed)) => {
                 let (state, meta) = *installed;

@@ -1,0 +1,137 @@
+//! Decides, from what the registry holds, whether a broker's data directory is current, and whether a cluster has lost
+//! all its data (docs/brokerd/recovery.md).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumkv_node::starts::Starts;
+use quorumkv_protocol::NodeId;
+
+use super::registry::Registration;
+use crate::core::broker_number;
+
+/// What the registry says about this broker's data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Standing {
+    /// It has not answered yet.
+    #[default]
+    Unknown,
+    /// The directory is the latest.
+    Current,
+    /// It is an older copy, as are those of all voters.
+    OnlyCopies,
+    /// It is an older copy, and too few of the others run to restore it.
+    OlderCopy,
+    /// It is an older copy, and the others can restore it.
+    Replaceable,
+    /// It belongs to another cluster than the registry's.
+    Superseded,
+}
+
+impl Standing {
+    /// Why the broker must not take part with this directory, if so.
+    pub(super) const fn objection(self) -> Option<&'static str> {
+        match self {
+            Self::Unknown | Self::Current | Self::OnlyCopies => None,
+            Self::OlderCopy | Self::Replaceable => Some(
+                "this data directory is an older copy, which lacks the votes since: the broker joins as a new one when it is started while a majority of the others runs. If none is left, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR",
+            ),
+            Self::Superseded => Some(
+                "this data directory belongs to another cluster than the one in ZooKeeper, which was rescued or formed anew. To join that, start with an empty --data-dir. To return to this data, stop all brokers, and start this one with --rescue OLD_DIR --data-dir NEW_DIR",
+            ),
+        }
+    }
+}
+
+/// The brokers that a registry knows.
+#[derive(Debug, Default)]
+pub(super) struct Census {
+    /// The voters that a leader has last published, or else the first ones.
+    pub(super) voters: Vec<NodeId>,
+    pub(super) registered: BTreeMap<i32, Registration>,
+    /// The start counters of all of these. A broker has one once it has had a leader.
+    pub(super) starts: BTreeMap<NodeId, Starts>,
+}
+
+impl Census {
+    /// Whether every voter has returned with an empty directory, and no other broker that runs may have data.
+    pub(super) fn is_lost(&self) -> bool {
+        let is_empty = |broker: &Registration| {
+            broker.counts_starts
+                && broker
+                    .node()
+                    .is_some_and(|node| !self.voters.contains(&node) && !self.starts.contains_key(&node))
+        };
+        self.voters.iter().all(|&voter| self.registered.contains_key(&broker_number(voter)))
+            && self.registered.values().all(is_empty)
+    }
+
+    /// The voters that run with their latest directories.
+    pub(super) fn intact(&self) -> BTreeSet<NodeId> {
+        let running = self.registered.values().filter_map(Registration::node);
+        running.filter(|node| self.voters.contains(node) && !self.is_copy(*node)).collect()
+    }
+
+    /// Whether a majority of the voters is intact without this one.
+    pub(super) fn has_quorum_without(&self, node: NodeId) -> bool {
+        self.intact().iter().filter(|&&voter| voter != node).count() > self.voters.len() / 2
+    }
+
+    /// What becomes of a broker whose directory is an older copy.
+    pub(super) fn standing_of_copy(&self, node: NodeId) -> Standing {
+        if self.voters.contains(&node) && self.voters.iter().all(|&voter| self.is_copy(voter)) {
+            Standing::OnlyCopies
+        } else if self.has_quorum_without(node) {
+            Standing::Replaceable
+        } else {
+            Standing::OlderCopy
+        }
+    }
+
+    fn is_copy(&self, node: NodeId) -> bool {
+        self.starts.get(&node).is_some_and(|starts| starts.with_copy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::Broker;
+
+    const fn node(id: u64, disk: u64) -> NodeId {
+        NodeId::new((id << 56) | disk)
+    }
+
+    /// The voters are the first disks of the brokers 1 to 3.
+    fn census(running: &[(u64, u64)], copies: &[u64]) -> Census {
+        let register = |&(id, disk): &(u64, u64)| {
+            let broker = Broker { id: id.try_into().unwrap(), host: String::new(), port: 1, rack: None };
+            (broker.id, Registration::new(&broker, node(id, disk), String::new(), None))
+        };
+        let starts = |id| (node(id, 1), Starts { count: 5, with_copy: copies.contains(&id) });
+        Census {
+            voters: (1..=3).map(|id| node(id, 1)).collect(),
+            registered: running.iter().map(register).collect(),
+            starts: (1..=3).map(starts).collect(),
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_lost_only_if_nobody_can_have_its_data() {
+        let emptied = [(1, 2), (2, 2), (3, 2)];
+        assert!(census(&emptied, &[]).is_lost());
+        assert!(!census(&emptied[..2], &[]).is_lost(), "a broker that is down may have data");
+        assert!(!census(&[(1, 1), (2, 2), (3, 2)], &[]).is_lost());
+        let mut with_unpublished_voter = census(&emptied, &[]);
+        with_unpublished_voter.starts.insert(node(2, 2), Starts::at(1));
+        assert!(!with_unpublished_voter.is_lost());
+    }
+
+    #[test]
+    fn a_copy_waits_for_a_majority_of_others_unless_all_are_copies() {
+        let standing = |running, copies| census(running, copies).standing_of_copy(node(2, 1));
+        assert_eq!(standing(&[(3, 1)], &[2]), Standing::OlderCopy);
+        assert_eq!(standing(&[(1, 2), (3, 1)], &[2]), Standing::OlderCopy);
+        assert_eq!(standing(&[(1, 1), (3, 1)], &[2]), Standing::Replaceable);
+        assert_eq!(standing(&[], &[1, 2, 3]), Standing::OnlyCopies);
+    }
+}

@@ -1,0 +1,73 @@
+//! Recognises an older copy of a directory by the [start counters](quorumkv_node::starts) that the others have stored.
+
+use std::collections::BTreeMap;
+
+use quorumkv_node::starts::{StartVerdict, Starts};
+use quorumkv_protocol::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::survey::Phase;
+use super::{Answer, Obstacle, Provenance, Situation, Survey, Verdict};
+
+/// The start counters that a server has stored: its own, and those of the others.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Ledger(BTreeMap<NodeId, u64>);
+
+impl Ledger {
+    fn of(&self, node: NodeId) -> u64 {
+        self.0.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether a server's own ledger has a lower counter for it than this one.
+    fn exposes(&self, node: NodeId, own: &Self) -> bool {
+        matches!(Starts::at(self.of(node)).judge(own.of(node)), StartVerdict::Older(_))
+    }
+}
+
+impl Situation {
+    /// The ledger with this server's counter raised, and without former members; `None` for an older copy.
+    #[must_use]
+    pub fn counted(&self) -> Option<Ledger> {
+        let (me, mut ledger) = (self.identity.node, self.ledger.clone());
+        // A server that lags does not know all members.
+        ledger.0.retain(|&node, _| !self.has_leader || self.members.member(node).is_some());
+        ledger.0.insert(me, self.ledger.of(me).saturating_add(1));
+        (!self.provenance.is_older_copy).then_some(ledger)
+    }
+
+    /// The ledger with the counters that another server knows, except that of this one.
+    #[must_use]
+    pub fn witnessed(&self, theirs: &Ledger) -> Ledger {
+        let mut ledger = self.ledger.clone();
+        for (&node, &count) in theirs.0.iter().filter(|(node, _)| **node != self.identity.node) {
+            ledger.0.insert(node, count.max(self.ledger.of(node)));
+        }
+        ledger
+    }
+
+    /// Whether a quorum has shown its ledgers, so that this start may be counted.
+    #[must_use]
+    pub fn is_confirmed_by(&self, survey: &Survey) -> bool {
+        let has_answered = |node| {
+            survey.answers.values().any(|it| it.introduction.node == node && it.status.ledger.is_some())
+        };
+        self.members.is_quorum(|voter| voter == self.identity.node || has_answered(voter))
+    }
+
+    /// An older copy retires. A server that exposes one waits for that, or the two could elect a leader first.
+    pub(super) fn compare_ledgers(&self, survey: &Survey) -> Option<Verdict> {
+        let mut ledgers = survey.answers.values().filter_map(|it| it.status.ledger.as_ref());
+        if !self.provenance.is_older_copy && ledgers.any(|it| it.exposes(self.identity.node, &self.ledger)) {
+            return Some(Verdict::Store(Provenance { is_older_copy: true, ..self.provenance.clone() }));
+        }
+        let slot = self.list.as_ref().filter(|_| self.phase == Phase::Checking)?.server;
+        let is_unaware = |Answer { introduction, status }: &Answer| {
+            !status.is_retired
+                && introduction.node != self.identity.node
+                && introduction.servers.contains_key(&slot)
+                && status.ledger.as_ref().is_some_and(|theirs| self.ledger.exposes(introduction.node, theirs))
+        };
+        let (at, _) = survey.answers.iter().find(|(_, it)| is_unaware(it))?;
+        Some(Verdict::Wait(Obstacle::Pending(at.clone())))
+    }
+}
