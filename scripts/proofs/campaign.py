@@ -21,9 +21,6 @@ class Campaign:
     def __init__(self, parts: list[Part], ledger: Ledger) -> None:
         self.parts = parts
         self.ledger = ledger
-        # Taken before the build, so that an edit during the run is not credited with its slices.
-        self.digests = {part.name: part.digest for part in parts}
-        self.first_inputs = {part.name: ledger.read(part.name).inputs for part in parts}
         self.commit = subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, text=True).strip()
 
     def unfinished(self) -> list[Part]:
@@ -33,10 +30,8 @@ class Campaign:
         record = self.ledger.read(part.name)
         if record.failure:
             return "FAILED"
-        if not record.inputs:
+        if not record.commit:
             return "not begun"
-        if self._is_stale(part, record):
-            return "stale"
         return "reached" if record.done >= part.goal else "begun"
 
     def describe(self, part: Part) -> str:
@@ -51,7 +46,7 @@ class Campaign:
     def report(self) -> str:
         states = Counter(map(self.state, self.parts))
         listed = [part for part in self.parts if len(self.parts) <= MOST_LISTED or self.state(part) == "FAILED"]
-        share = sum(min(self._current(part).done / part.goal, 1) for part in self.parts) / len(self.parts)
+        share = sum(min(self.ledger.read(part.name).done / part.goal, 1) for part in self.parts) / len(self.parts)
         head = f"{int(share * 100)} % on average; parts: {', '.join(f'{count} {state}' for state, count in states.items())}"
         return "\n".join([head, *map(self.describe, listed)])
 
@@ -84,10 +79,10 @@ class Campaign:
         """Gives the parts slices in turn, until their goals, a failure, or the end of this time."""
         deadline = time.monotonic() + seconds
         is_waiting = False
-        while (parts := list(filter(self._is_due, self.parts))) and (left := deadline - time.monotonic()) > 0:
+        while (parts := self.unfinished()) and (left := deadline - time.monotonic()) > 0:
             for part in sorted(parts, key=self._priority):
                 with self.ledger.claim(part.name) as is_claimed:
-                    if is_claimed and self._is_due(part):
+                    if is_claimed and self.state(part) != "reached":
                         if self._run_slice(part, left).failure:
                             return
                         break
@@ -97,39 +92,15 @@ class Campaign:
                 is_waiting = True
                 time.sleep(min(left, 1))
 
-    def carry_over(self, reason: str) -> None:
-        """Lets stale totals count for the present inputs. A failure still has to be replayed."""
-        for part in self.parts:
-            with self.ledger.claim(part.name) as is_claimed:
-                if not is_claimed:
-                    raise SystemExit(f"another process is running {part.name}: stop it first")
-                record = self.ledger.read(part.name)
-                if record.done and self._is_stale(part, record):
-                    reasons = [*record.carried_over, f"{record.commit}..{self.commit}: {reason}"]
-                    self.ledger.write(part.name, replace(record, inputs=part.digest, carried_over=reasons))
-
-    def _is_due(self, part: Part) -> bool:
-        """Not if a run that began after an edit has taken the part over: each would erase the other's progress."""
-        inputs = self.ledger.read(part.name).inputs
-        return self.state(part) != "reached" and inputs in (self.first_inputs[part.name], self.digests[part.name])
-
-    def _is_stale(self, part: Part, record: Record) -> bool:
-        return record.inputs != self.digests[part.name]
-
-    def _current(self, part: Part) -> Record:
-        """The record without totals of other inputs."""
-        record = self.ledger.read(part.name)
-        return replace(record, done=0, counts={}, inputs=part.digest, carried_over=[]) if self._is_stale(part, record) else record
-
     def _priority(self, part: Part) -> tuple[bool, float]:
-        record = self._current(part)
+        record = self.ledger.read(part.name)
         return not record.failure, record.done / part.goal
 
     def _run_slice(self, part: Part, seconds: float) -> Record:
-        before = self._current(part)
+        before = self.ledger.read(part.name)
         outcome = part.run(Slice(before.cursor, max(part.goal - before.done, 0), seconds, before.failure))
-        if before.failure and not outcome.failure and before.failed_inputs == part.digest:
-            print(f"The failure of {part.name} did not recur. It stands until a fix changes the inputs.", flush=True)
+        if before.failure and not outcome.failure and before.commit == self.commit:
+            print(f"The failure of {part.name} did not recur. It stands until a fix is committed.", flush=True)
             return before
         after = replace(added(before, outcome), commit=self.commit, date=f"{datetime.now(UTC):%Y-%m-%d}")
         self.ledger.write(part.name, after)
@@ -144,7 +115,6 @@ def added(record: Record, outcome: Outcome) -> Record:
         counts=record.counts | {name: round(record.counts.get(name, 0) + count, 6) for name, count in outcome.counts.items()},
         cursor=outcome.cursor,
         failure=outcome.failure,
-        failed_inputs=record.inputs if outcome.failure else "",
     )
 
 

@@ -48,8 +48,7 @@ FORMS = [Form("own-keepers", 900, own_keepers=True), Form("zookeeper", 800), For
 
 
 def parts() -> list[Part]:
-    files = ["scripts/proofs/faults.py", "tests/zookeeper-image"]
-    return [Part(form.name, form.faults, "faults", form.run, ["kvd", "quorumkv-chaos"], files) for form in FORMS]
+    return [Part(form.name, form.faults, "faults", form.run) for form in FORMS]
 
 
 def prepare(_: list[Part]) -> None:

@@ -9,17 +9,12 @@ from proof import Outcome, Part, Slice
 
 GOAL_SECONDS = 600
 SLICE_SECONDS = 60
-# Not the corpora, which the run itself changes.
-HARNESS_FILES = ("tests/fuzzing/src", "tests/fuzzing/instrument", "tests/fuzzing/profile.toml", "scripts/proofs/fuzz_engine.py")
 
 binaries: dict[Target, Path] = {}
 
 
 def parts() -> list[Part]:
-    return [
-        Part(target.name, GOAL_SECONDS, "CPU seconds", partial(run, target), [target.package], [*HARNESS_FILES, str(target.file)])
-        for target in find_targets()
-    ]
+    return [Part(target.name, GOAL_SECONDS, "CPU seconds", partial(run, target)) for target in find_targets()]
 
 
 def prepare(unfinished: list[Part]) -> None:

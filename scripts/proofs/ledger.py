@@ -1,4 +1,4 @@
-"""The committed progress of a long run: a line for each part, with its name and a JSON object."""
+"""The progress of a long run: a line for each part, with its name and a JSON object."""
 
 import fcntl
 import json
@@ -16,15 +16,10 @@ class Record:
     done: float = 0
     counts: dict[str, float] = field(default_factory=dict)
     cursor: int = 0
-    # The hash of the inputs for which the totals hold.
-    inputs: str = ""
     # These two are of the last slice.
     commit: str = ""
     date: str = ""
     failure: str = ""
-    failed_inputs: str = ""
-    # The reasons for which the totals include slices on other inputs.
-    carried_over: list[str] = field(default_factory=list)
 
 
 class Ledger:
@@ -58,7 +53,6 @@ class Ledger:
             yield is_free
 
     def _scratch(self, suffix: str) -> Path:
-        """A file that git ignores, on the ledger's file system."""
         folder = self.path.parent / ".scratch"
         folder.mkdir(parents=True, exist_ok=True)
         return folder / f"{self.path.name}.{suffix}"
@@ -69,4 +63,4 @@ class Ledger:
         try:
             return {name: Record(**json.loads(fields)) for name, fields in rows}
         except (TypeError, ValueError):
-            raise SystemExit(f"{self.path} has a malformed line: after a merge conflict, keep one line of each part") from None
+            raise SystemExit(f"{self.path} has a malformed line: delete that line, or the file") from None

@@ -7,28 +7,21 @@ The module of a run has two functions:
 """
 
 import os
-import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from pathlib import Path
 
-from suites import ROOT, digest_of, inputs_of
+from suites import ROOT
 
-# Inputs of every part.
-BUILD_FILES = ("Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo", "build.rs")
-# Where the workspace's version stands. In the lock file, its packages are those without a source.
-VERSIONS = {
-    ROOT / "Cargo.toml": re.compile(rb'^version = ".*"\n', re.MULTILINE),
-    ROOT / "Cargo.lock": re.compile(rb'^version = ".*"\n(?!source = )', re.MULTILINE),
-}
+# Where the runs keep their progress.
+PROGRESS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "long-runs"
 
 
 @dataclass(frozen=True)
 class Slice:
     """The work that a part is asked for."""
 
-    # Where to continue, such as the next seed. It begins at 0 and survives a change of the inputs.
+    # Where to continue, such as the next seed. It begins at 0.
     cursor: int
     # What is missing to the goal, in the part's unit.
     remaining: float
@@ -48,7 +41,7 @@ class Outcome:
     cursor: int
     # Further figures, which are added up over the slices.
     counts: Mapping[str, float] = field(default_factory=dict)
-    # What has failed, in one line that is committed.
+    # What has failed, in one line.
     failure: str = ""
 
 
@@ -59,22 +52,6 @@ class Part:
     goal: float
     unit: str
     run: Callable[[Slice], Outcome]
-    # The inputs, as in scripts/suites.toml.
-    packages: Sequence[str] = ()
-    files: Sequence[str] = ()
-
-    def inputs(self) -> set[Path]:
-        return inputs_of(self.packages, [*BUILD_FILES, *self.files])
-
-    @cached_property
-    def digest(self) -> str:
-        """The hash of its inputs, as they are in the working tree when it is first asked for."""
-        return digest_of(self.unit, self.inputs(), lambda file: without_version(file, file.read_bytes()))
-
-
-def without_version(file: Path, content: bytes) -> bytes:
-    """A release gets its number after the runs, which must remain valid."""
-    return VERSIONS[file].sub(b"", content) if file in VERSIONS else content
 
 
 def given_kvd() -> Path | None:

@@ -15,9 +15,7 @@ from proof import Outcome, Part, Slice
 from suites import ROOT
 
 BUILD = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "sim"
-SOURCE = "tests/simulator/src"
 WITNESSES = "tests/simulator/witnesses"
-COMMON_FILES = ["scripts/proofs/simulation.py", "tests/simulator/Cargo.toml", f":(glob){SOURCE}/*.rs", f"{SOURCE}/cluster", f"{SOURCE}/model"]
 # Beyond the seeds of the tests and of searches for witnesses.
 FIRST_SEED = 100_000_000
 # The bit of a seed that gives kvd applications and users.
@@ -36,11 +34,9 @@ class Kind:
     seeds: int
     first: int
     options: list[str]
-    packages: list[str]
 
     def part(self) -> Part:
-        packages = [f"quorumkv-{name}" for name in self.packages]
-        return Part(self.name, self.days, "simulated days", self.run, packages, [*COMMON_FILES, f"{SOURCE}/{self.name}"])
+        return Part(self.name, self.days, "simulated days", self.run)
 
     def run(self, work: Slice) -> Outcome:
         arguments = [*self.options, "--first", str(self.first + work.cursor), "--seeds", str(self.seeds)]
@@ -56,23 +52,23 @@ class Kind:
 
 
 KINDS = [
-    Kind("kvd", 365, 2000, WITH_USERS + FIRST_SEED, [], ["kv", "replica", "wal", "watch", "history"]),
-    Kind("keepers", 365 / 4, 500, FIRST_SEED, ["--keepers"], ["keeper"]),
-    Kind("brokers", 365 / 4, 500, FIRST_SEED, ["--brokers"], ["broker"]),
-    Kind("databases", 365 / 4, 500, FIRST_SEED, ["--databases"], ["sequel"]),
+    Kind("kvd", 365, 2000, WITH_USERS + FIRST_SEED, []),
+    Kind("keepers", 365 / 4, 500, FIRST_SEED, ["--keepers"]),
+    Kind("brokers", 365 / 4, 500, FIRST_SEED, ["--brokers"]),
+    Kind("databases", 365 / 4, 500, FIRST_SEED, ["--databases"]),
 ]
 
 
 def parts() -> list[Part]:
     # The check fails unless the file names exactly the simulated bugs.
     bugs = len((ROOT / WITNESSES).read_text().splitlines())
-    return [Part("mutants", bugs, "deliberate bugs", find_bugs, ["quorumkv-simulator"], COMMON_FILES), *(kind.part() for kind in KINDS)]
+    return [Part("mutants", bugs, "deliberate bugs", find_bugs), *(kind.part() for kind in KINDS)]
 
 
 def prepare(_: list[Part]) -> None:
     if "QUORUMKV_MUTANT" in os.environ:
         raise SystemExit("unset QUORUMKV_MUTANT: the run is to be without deliberate bugs")
-    # As in the justfile. Otherwise each commit, even of the ledger, compiles the servers again.
+    # As in the justfile. Otherwise each commit compiles the servers again.
     environment = os.environ | {"QUORUMKV_COMMIT": "simulated"}
     subprocess.run(["cargo", "build", "--locked", "--profile=sim", "--package=quorumkv-simulator"], cwd=ROOT, env=environment, check=True)
     copy(BUILD / "sim", own_folder().name)

@@ -25,15 +25,11 @@ GOAL = 75
 # Each third of a run spans whole periods of the API server's compaction.
 GRAIN = 15
 WORK = TARGET.parent / "soak"
-SAMPLES, PLOT = ROOT / "tests/proven/soak.csv", ROOT / "docs/testing/soak.svg"
-FILES = [
-    *(f"scripts/proofs/soak_{name}.py" for name in ("cluster", "ledger", "levels", "samples")),
-    *(f"scripts/benchmark/{name}.py" for name in ("control_plane", "etcd_members", "kube_api", "kubernetes")),
-]
+SAMPLES, PLOT = ROOT / "docs/testing/soak.csv", ROOT / "docs/testing/soak.svg"
 
 
 def parts() -> list[Part]:
-    return [Part("kubernetes", GOAL, "minutes", run, packages=["kvd"], files=FILES)]
+    return [Part("kubernetes", GOAL, "minutes", run)]
 
 
 def prepare(_: list[Part]) -> None:

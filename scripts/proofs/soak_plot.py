@@ -1,6 +1,6 @@
 """Judges the samples of a soak again, and draws them.
 
-  PYTHONPATH=scripts/benchmark python3 scripts/proofs/soak_plot.py tests/proven/soak.csv docs/testing/soak.svg
+  PYTHONPATH=scripts/benchmark python3 scripts/proofs/soak_plot.py docs/testing/soak.csv docs/testing/soak.svg
 """
 
 import argparse

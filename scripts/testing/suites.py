@@ -5,7 +5,6 @@ import json
 import os
 import subprocess
 import tomllib
-from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import cache, cached_property
@@ -37,23 +36,15 @@ class Suite:
         return any(fnmatchcase(test, pattern) for pattern in self.tests)
 
     def inputs(self) -> set[Path]:
-        return inputs_of(self.packages, self.files)
+        return set().union(*map(source_of, self.packages), *map(files_of, self.files))
 
     @cached_property
     def digest(self) -> str:
         """The hash of its definition and its inputs, as they are in the working tree when it is first asked for."""
-        return digest_of(repr(self), self.inputs())
-
-
-def inputs_of(packages: Iterable[str], pathspecs: Iterable[str]) -> set[Path]:
-    return set().union(*map(source_of, packages), *map(files_of, pathspecs))
-
-
-def digest_of(definition: str, files: set[Path], read: Callable[[Path], bytes] = Path.read_bytes) -> str:
-    digest = hashlib.sha256(definition.encode())
-    for file in sorted(files):
-        digest.update(f"{file.relative_to(ROOT)}\0".encode() + hashlib.sha256(read(file)).digest())
-    return digest.hexdigest()[:16]
+        digest = hashlib.sha256(repr(self).encode())
+        for file in sorted(self.inputs()):
+            digest.update(f"{file.relative_to(ROOT)}\0".encode() + hashlib.sha256(file.read_bytes()).digest())
+        return digest.hexdigest()[:16]
 
 
 def is_customised() -> bool:
@@ -74,7 +65,7 @@ def files_of(pathspec: str) -> set[Path]:
     listed = subprocess.check_output(["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", pathspec], cwd=ROOT, text=True)
     files = {ROOT / name for name in listed.split("\0") if (ROOT / name).is_file()}
     if not files:
-        raise SystemExit(f"no file matches the input {pathspec}: correct it in scripts/suites.toml or scripts/proofs")
+        raise SystemExit(f"no file matches the input {pathspec}: correct it in scripts/suites.toml")
     return files
 
 

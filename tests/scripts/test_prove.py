@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import tempfile
-import tomllib
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stderr, redirect_stdout
@@ -15,7 +14,7 @@ from pathlib import Path
 
 from campaign import Campaign
 from ledger import Ledger, Record
-from proof import Outcome, Part, without_version
+from proof import Outcome, Part
 from suites import ROOT
 
 
@@ -33,9 +32,11 @@ class Campaigns(unittest.TestCase):
                 self.slices.append(f"{name}{work.cursor}{work.replay}")
                 return Outcome(0, work.cursor, failure="!") if work.cursor == fails_at else Outcome(1, work.cursor + 1, {"steps": 10})
 
-            return Part(name, 2, "seeds", run, files=["LICENSE"] if changed else [])
+            return Part(name, 2, "seeds", run)
 
-        return Campaign([part(name) for name in names], self.ledger)
+        campaign = Campaign([part(name) for name in names], self.ledger)
+        campaign.commit = "later" if changed else "first"
+        return campaign
 
     def states(self, campaign):
         return [campaign.state(part) for part in campaign.parts]
@@ -55,26 +56,15 @@ class Campaigns(unittest.TestCase):
         self.finish()
         self.assertEqual(self.slices, ["a0", "a1"])
 
-    def test_other_inputs_start_over_with_new_seeds(self):
+    def test_progress_outlasts_a_commit(self):
         self.finish()
-        self.assertEqual(self.states(self.campaign(changed=True)), ["stale"])
-        self.finish(changed=True)
-        self.assertEqual(self.slices, ["a0", "a1", "a2", "a3"])
-        self.assertEqual(self.ledger.read("a").counts, {"steps": 20})
-
-    def test_progress_is_carried_over_with_its_reason_but_a_failure_stays(self):
-        self.finish("a")
-        self.finish("b", fails_at=1)
-        campaign = self.campaign("abc", changed=True)
-        campaign.carry_over("a comment")
-        self.assertEqual(self.states(campaign), ["reached", "FAILED", "not begun"])
-        self.assertIn("a comment", self.ledger.read("a").carried_over[0])
+        self.assertEqual(self.states(self.campaign(changed=True)), ["reached"])
 
     def test_a_failure_is_replayed_first_and_only_a_fix_clears_it(self):
         self.assertEqual(self.finish("b", fails_at=1), ["FAILED"])
         self.assertEqual(self.finish("ab"), ["not begun", "FAILED"])
         self.assertEqual(self.finish("ab", changed=True), ["reached", "reached"])
-        self.assertEqual(self.slices, ["b0", "b1", "b1!", "b1!", "a0", "a1", "b2"])
+        self.assertEqual(self.slices, ["b0", "b1", "b1!", "b1!", "a0", "a1"])
 
     def test_a_part_that_another_process_runs_is_left_to_it(self):
         with self.ledger.claim("a"):
@@ -100,13 +90,6 @@ class Campaigns(unittest.TestCase):
             campaign.run_in_parallel(math.inf, 2)
         self.assertEqual((self.states(campaign), errors.getvalue()), (["reached", "reached"], "too slow\n"))
 
-    def test_a_run_on_older_inputs_leaves_a_part_to_the_newer_run(self):
-        older = self.campaign("ab")
-        self.finish("a", changed=True)
-        older.run(math.inf)
-        self.assertEqual(self.slices, ["a0", "a1", "b0", "b1"])
-        self.assertEqual(self.states(self.campaign("a", changed=True)), ["reached"])
-
     def test_a_long_report_lists_only_failures(self):
         self.finish("a")
         self.finish("b", fails_at=1)
@@ -119,9 +102,9 @@ class Campaigns(unittest.TestCase):
             list(pool.map(lambda number: self.ledger.write(str(number), Record(done=number)), range(24)))
         self.assertEqual([self.ledger.read(str(number)).done for number in range(24)], list(range(24)))
 
-    def test_a_merge_conflict_is_explained(self):
-        self.ledger.path.write_text("<<<<<<< HEAD\n")
-        self.assertRaisesRegex(SystemExit, "merge conflict", self.ledger.read, "a")
+    def test_a_malformed_line_is_explained(self):
+        self.ledger.path.write_text("a {\n")
+        self.assertRaisesRegex(SystemExit, "malformed line", self.ledger.read, "a")
 
 
 class Command(unittest.TestCase):
@@ -131,19 +114,3 @@ class Command(unittest.TestCase):
         self.addCleanup(os.close, writer)
         ended = subprocess.run([ROOT / "scripts/prove"], stdout=writer, stderr=subprocess.PIPE, text=True, check=False)
         self.assertEqual((ended.returncode, ended.stderr), (-signal.SIGPIPE, ""))
-
-
-class Versions(unittest.TestCase):
-    def read(self, name):
-        content = (ROOT / name).read_bytes()
-        return tomllib.loads(content.decode()), tomllib.loads(without_version(ROOT / name, content).decode())
-
-    def test_only_the_version_of_the_workspace_is_no_input(self):
-        manifest, hashed = self.read("Cargo.toml")
-        del manifest["workspace"]["package"]["version"]
-        self.assertEqual(hashed, manifest)
-        lock, hashed = self.read("Cargo.lock")
-        for package in lock["package"]:
-            if "source" not in package:
-                del package["version"]
-        self.assertEqual(hashed, lock)

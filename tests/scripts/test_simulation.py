@@ -6,8 +6,7 @@ import unittest
 from unittest.mock import patch
 
 from proof import Outcome, Slice
-from simulation import KINDS, VIOLATED, WITH_USERS, parts
-from suites import ROOT
+from simulation import KINDS, VIOLATED, WITH_USERS
 
 KVD = KINDS[0]
 
@@ -32,13 +31,3 @@ class Slices(unittest.TestCase):
         outcome, _ = run_slice(-6)
         self.assertEqual((outcome.done, outcome.cursor), (0, 7))
         self.assertIn("crashes", outcome.failure)
-
-
-class Inputs(unittest.TestCase):
-    def test_each_source_file_of_the_simulator_belongs_to_a_kind(self):
-        inputs = set().union(*(kind.part().inputs() for kind in KINDS))
-        self.assertLessEqual(set((ROOT / "tests/simulator/src").rglob("*.rs")), inputs)
-
-    def test_an_edit_of_the_broker_keeps_the_year_of_kvd(self):
-        affected = {part.name for part in parts() if ROOT / "servers/broker/src/lib.rs" in part.inputs()}
-        self.assertEqual(affected, {"brokers", "mutants"})
