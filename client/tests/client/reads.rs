@@ -89,9 +89,12 @@ async fn a_node_that_came_back_is_reused() {
     .await;
     let fine = healthy().await;
     let client = client(&[&flaky, &fine]);
-    while flaky.seen().len() < 3 {
-        client.get("key").await.unwrap();
-    }
+    let reuse = async {
+        while flaky.seen().len() < 3 {
+            client.get("key").await.unwrap();
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), reuse).await.expect("the node is asked again");
 }
 
 #[tokio::test]

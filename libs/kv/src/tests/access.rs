@@ -155,13 +155,17 @@ fn rights_are_those_at_the_end_of_the_log() {
     assert_eq!(leader.put([role("app", "other/")]), Ok(()));
     assert_eq!(leader.denial(put("app/k", None)), Some(Denial::Keys(Right::Write)));
     leader.drop_last();
-    assert_eq!(leader.denial(put("other/k", None)), Some(Denial::Keys(Right::Write)));
+    assert_eq!(
+        leader.denial(put("other/k", None)),
+        Some(Denial::Keys(Right::Write)),
+        "the rights of a dropped entry"
+    );
     assert_eq!(leader.denial(put("app/k", None)), None);
 }
 
 #[cfg(debug_assertions)]
 #[test]
-#[should_panic = "assertion `left == right` failed"]
+#[should_panic = "the rights of a dropped entry"]
 fn rights_that_outlive_their_entry_are_detected() {
     quorumkv_mutants::switch_for_this_thread(Some(quorumkv_mutants::Mutant::DroppedRightsKept));
     rights_are_those_at_the_end_of_the_log();
@@ -184,7 +188,7 @@ fn a_lease_with_a_foreign_key_is_not_attached_to_renewed_or_revoked() {
     assert_eq!(leader.renewal_denial(), None);
     leader.execute(None, put("foreign", Some(LEASE))).unwrap();
     let assert_is_denied = |leader: &mut Leader| {
-        assert_eq!(leader.denial(put("app/4", Some(LEASE))), Some(FOREIGN_KEY));
+        assert_eq!(leader.denial(put("app/4", Some(LEASE))), Some(FOREIGN_KEY), "a lease with a foreign key");
         assert_eq!(leader.denial(Command::Revoke { lease: LEASE }), Some(FOREIGN_KEY));
         assert_eq!(leader.renewal_denial(), Some(FOREIGN_KEY));
     };
@@ -204,7 +208,7 @@ fn the_check_of_a_lease_ends_with_the_rights_that_passed_it() {
 
 #[cfg(debug_assertions)]
 #[test]
-#[should_panic = "assertion `left == right` failed"]
+#[should_panic = "a lease with a foreign key"]
 fn a_check_that_outlives_a_foreign_key_is_detected() {
     quorumkv_mutants::switch_for_this_thread(Some(quorumkv_mutants::Mutant::LeaseCheckKept));
     a_lease_with_a_foreign_key_is_not_attached_to_renewed_or_revoked();
