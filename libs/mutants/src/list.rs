@@ -53,6 +53,8 @@ mutants! {
     CommitsBeyondMatched,
     /// Entries read from disk are sent although the log was trimmed meanwhile.
     SendsWhatWasTrimmed,
+    /// The log is trimmed up to a snapshot whose installation has not been reported yet.
+    TrimsBeforeInstallation,
     /// A backlog of uncommitted entries refuses the entry that would commit it.
     BacklogRefusesCommit,
     /// Appends that were sent over a connection that broke are not sent again.
@@ -88,8 +90,6 @@ mutants! {
     ResultsLostInSnapshot,
     /// A chunk report of an earlier pull is attributed to the current one.
     ChunkOfEarlierPull,
-    /// A snapshot of a later epoch is taken by a candidate of an earlier one.
-    SnapshotOfLaterEpoch,
     /// A restoring follower whose log differs gives up the pull.
     RestoringGivesUp,
     /// A log that leads up to a snapshot is dropped although votes were given for it.
@@ -484,12 +484,14 @@ mutants! {
     DeadHolderAwaited,
 
     // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
+    /// The check of a lease's keys stays valid after another key was attached.
+    LeaseCheckKept,
     /// A chunk that is still on its way is sent again.
     SlowChunksRepeated,
     /// An append that is still on its way is sent again.
     SlowAppendsRepeated,
-    /// The check of a lease's keys stays valid after another key was attached.
-    LeaseCheckKept,
+    /// A snapshot of a later epoch is taken by a candidate of an earlier one.
+    SnapshotOfLaterEpoch,
     /// A follower accepts an append after an entry that differs from its committed one.
     CommittedEntryNotCompared,
     /// A new leader adopts the commit version of a voter whose log differs from its own.

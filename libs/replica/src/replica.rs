@@ -52,6 +52,8 @@ pub struct Replica<M: Machine> {
     candidacy: Candidacy,
     puller: Puller,
     pusher: Pusher,
+    /// A new base of the log, which waits for the snapshot that has allowed it.
+    early_base: Option<EntryId>,
     reader: Reader,
     samples: Samples,
     stalls: StallDetector,
@@ -83,6 +85,7 @@ impl<M: Machine> Replica<M> {
             candidacy: Candidacy::default(),
             puller: Puller::default(),
             pusher: Pusher::default(),
+            early_base: None,
             reader: Reader::default(),
             samples: Samples::default(),
             stalls: StallDetector::IDLE,
@@ -115,7 +118,7 @@ impl<M: Machine> Replica<M> {
                 self.mark_applied(version);
                 self.resume_appends();
             }
-            Input::Trimmed(base) => self.core.log.trim(base),
+            Input::Trimmed(base) => self.trimmed(base),
             Input::Elected { counter } => self.campaign(Epoch::new(counter, self.core.me)),
             Input::StepDown => self.step_down(StepDownReason::Requested),
             Input::OnlyCopies => self.core.restored_from_copies = true,

@@ -62,6 +62,16 @@ impl<M: Machine> Replica<M> {
         self.puller.advance(&mut self.core);
     }
 
+    /// The log was trimmed. The checkpoint of a snapshot can be reported before its installation, and the log has to
+    /// name the last committed entry until then.
+    pub(super) fn trimmed(&mut self, base: EntryId) {
+        if mutant!(TrimsBeforeInstallation => false, else base.version > self.core.committed) {
+            self.early_base = Some(base);
+        } else {
+            self.core.log.trim(base);
+        }
+    }
+
     /// Handles an installed snapshot.
     pub(super) fn installed(&mut self, snapshot: EntryId) {
         self.puller.end();
@@ -81,6 +91,9 @@ impl<M: Machine> Replica<M> {
             self.core.waiting.jumped(snapshot.version, &self.core.machine, &mut self.core.out);
         }
         self.finish_repair(snapshot);
+        if let Some(base) = self.early_base.take() {
+            self.trimmed(base);
+        }
         self.core.out.notice(Notice::Restored { snapshot });
         if let Role::Candidate(candidate) = &self.role
             && let Some(source) = candidate.source()

@@ -229,6 +229,32 @@ fn the_deliberate_bugs_of_restarts_expose_a_value_that_was_never_committed() {
     }
 }
 
+/// A source of 0.3.0 sends its snapshot although it has followed a later leader since the request.
+#[cfg(debug_assertions)]
+#[test]
+fn a_snapshot_of_a_later_epoch_than_the_request_is_not_stored() {
+    use quorumkv_mutants::{Mutant, switch_for_this_thread};
+    use quorumkv_protocol::peer::{PeerEnvelope, PropagateReply, SnapshotChunk, SnapshotPosition};
+    use quorumkv_protocol::{EntryId, Epoch};
+
+    let is_stored = |bug| {
+        switch_for_this_thread(bug);
+        let mut cluster = Cluster::new(3, None);
+        let commands = "lead 1 1; settle; disconnect 1 3; write 1 a=1; settle 1 2; trim 1 to 2; connect 1 3; deliver 1 -> 3";
+        for command in commands.split(';') {
+            run(&mut cluster, command);
+        }
+        let [epoch, later] = [1, 2].map(|counter| Epoch::new(counter, node("1")));
+        let position =
+            SnapshotPosition { snapshot: EntryId::new(later, Version::new(3)), cursor: bytes::Bytes::new() };
+        let chunk = SnapshotChunk { position, next: None, data: bytes::Bytes::new(), checksum: 0 };
+        let envelope = PeerEnvelope { correlation: 0, body: PropagateReply::Chunk { epoch, chunk }.into() };
+        cluster.input(node("3"), Input::Message { from: node("1"), envelope });
+        cluster.take_output().concat().contains("store snapshot")
+    };
+    assert_eq!([None, Some(Mutant::SnapshotOfLaterEpoch)].map(is_stored), [false, true]);
+}
+
 #[test]
 fn scripts_play_as_written() {
     let scripts = scripts();
