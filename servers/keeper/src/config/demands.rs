@@ -1,6 +1,8 @@
 //! The keys of `zoo.cfg` that change who may do what, or how the server answers, and that no flag corresponds to. Each is
 //! met by keeperd's own settings, or ends the start.
 
+use std::path::PathBuf;
+
 use quorumkv_secure::{Mode, Settings};
 
 use super::ConfigError;
@@ -33,36 +35,53 @@ fn demand(key: &str, value: &str, security: &Settings, host: Option<&str>) -> Op
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     let (is_off, has_tls) = (!is("true"), security.tls != Mode::Off);
     let requires_login = security.login == Mode::Require;
+    let is_admin = |name: &str| security.admins.iter().any(|admin| admin == name);
     Some(match key {
         "sessionRequireClientSASLAuth" | "enforce.auth.enabled" => {
             (is_off || requires_login, "false, unless keeperd has --login require")
         }
-        "requireClientAuthScheme" => (requires_login, "unset, unless keeperd has --login require"),
         "allowSaslFailedClients" => (is_off, "false, because keeperd closes a connection whose login fails"),
         "sslQuorum"
         | "quorum.auth.enableSasl"
         | "quorum.auth.serverRequireSasl"
-        | "quorum.auth.learnerRequireSasl" => {
-            (is_off || (has_tls && security.ca.is_some()), "false, unless keeperd has --secure")
-        }
+        | "quorum.auth.learnerRequireSasl" => (
+            is_off || (security.tls == Mode::Require && security.ca.is_some()),
+            "false, unless keeperd has --secure, and no other --tls than require",
+        ),
         "portUnification" | "client.portUnification" => {
             (is_off || has_tls, "false, unless keeperd has --secure or --tls allow")
         }
+        "ssl.clientAuth" if !is("need") => (
+            security.client_ca.is_none(),
+            "need, because keeperd's secure port requires a certificate when it has --tls-client-ca or --secure",
+        ),
         "ssl.clientAuth" => (
-            !is("need") || security.cert.is_none() || security.client_ca.is_some() || requires_login,
+            security.cert.is_none() || security.client_ca.is_some() || requires_login,
             "none or want, unless keeperd has --tls-client-ca or --login require",
         ),
         "ssl.crl" | "ssl.ocsp" | "ssl.quorum.crl" | "ssl.quorum.ocsp" => {
-            (is_off || security.revocations.is_some(), "false, unless keeperd has --tls-crl")
+            let is_listed = |file: &PathBuf| !security.may_lack_revocations || file.exists();
+            (
+                is_off || security.revocations.as_ref().is_some_and(is_listed),
+                "false, unless keeperd has --tls-crl",
+            )
         }
         "ssl.enabledProtocols" | "ssl.quorum.enabledProtocols" => {
             (value.contains("TLSv1.2"), "unset, because keeperd always accepts TLS 1.2 and 1.3")
         }
+        "ssl.ciphersuites" | "ssl.quorum.ciphersuites" => {
+            (false, "unset, because keeperd always offers the AEAD suites with forward secrecy")
+        }
+        "extendedTypesEnabled" => (!is_off, "true, because keeperd always has TTL znodes"),
         "secureClientPortAddress" => {
             (host.unwrap_or("0.0.0.0") == value, "that of clientPortAddress, because both ports share one")
         }
-        "superUser" | "X509AuthenticationProvider.superUser" => {
-            (!security.admins.is_empty(), "unset, unless keeperd has --admins, which names its super users")
+        "X509AuthenticationProvider.superUser" => (
+            value.split(',').filter_map(|part| part.trim().strip_prefix("CN=")).any(is_admin),
+            "a subject whose common name is among keeperd's --admins",
+        ),
+        _ if key == "superUser" || key.starts_with("superUser.") => {
+            (security.login != Mode::Off && is_admin(value), "one of keeperd's --admins, with --login")
         }
         "DigestAuthenticationProvider.enabled" => (!is_off, "true, because keeperd always accepts digests"),
         "DigestAuthenticationProvider.digestAlg" => {

@@ -18,7 +18,7 @@ use clap::{ArgMatches, FromArgMatches};
 use quorumkv_scaling::{Pod, PodNameError};
 use quorumkv_secure::{Mode, Security};
 use quorumkv_server::logging::LogFormat;
-use quorumkv_server::settings::{Common, Profile, SettingError, Time, in_range, layered};
+use quorumkv_server::settings::{Common, Profile, SecurityFlags, SettingError, Time, in_range, layered};
 use thiserror::Error;
 
 use crate::core::ensemble::{self, ServerListError, Servers};
@@ -162,7 +162,9 @@ impl Config {
         let pod = pod::apply(&mut flags)?;
         let zookeeper::ImportedSettings { is_configured, is_tls_only, takeover, unmet, mut warnings } =
             zookeeper::apply(file, environment, &mut flags)?;
-        keep_other_ports_plain(&mut flags);
+        if flags.secure_port.is_some() {
+            keep_other_ports_plain(&mut flags.common.security);
+        }
         let ensemble = ensemble_config(&flags)?;
         warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
         let mut config = Self::from_flags(flags, warnings)?;
@@ -282,9 +284,8 @@ fn time(flag: &'static str, time: Option<Time>) -> Result<Option<Duration>, Sett
 }
 
 /// In its released form, `--secure-port` takes the certificate for itself, and leaves the other ports plain.
-fn keep_other_ports_plain(flags: &mut Flags) {
-    let security = &mut flags.common.security;
-    if flags.secure_port.is_some() && security.secure.is_none() {
+fn keep_other_ports_plain(security: &mut SecurityFlags) {
+    if security.secure.is_none() {
         security.tls.get_or_insert(Mode::Off);
     }
 }

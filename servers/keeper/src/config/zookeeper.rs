@@ -28,6 +28,9 @@ const DEFAULT_TICK_MS: &str = "3000";
 /// The variables with JVM options. Later ones win, as in `zkServer.sh`.
 const JVM_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
+/// The scripts beside `zoo.cfg` that set JVM options: those that `zkEnv.sh` runs, and Debian's.
+const JVM_SCRIPTS: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];
+
 /// The server list in Confluent's image, whose variables are not supported.
 const CONFLUENT_SERVERS: &str = "ZOOKEEPER_SERVERS";
 const CONFLUENT_ID: &str = "ZOOKEEPER_SERVER_ID";
@@ -102,11 +105,13 @@ pub(super) fn apply(
         let dynamic = zoo_cfg::path("dynamicConfigFile", &dynamic)?;
         properties.extend(read(&dynamic)?.into_iter().filter(|(key, _)| key != "version"));
     }
-    for options in JVM_VARIABLES.iter().filter_map(|name| environment.remove(*name)) {
-        let defined =
-            options.split_whitespace().filter_map(|option| option.strip_prefix("-D")?.split_once('='));
+    let scripts = file.as_deref().map(read_scripts).transpose()?.unwrap_or_default();
+    for options in JVM_VARIABLES.iter().filter_map(|name| environment.remove(*name)).chain(scripts) {
+        let words = options.split(|it: char| it.is_whitespace() || it == '"' || it == '\'');
+        let defined = words.filter_map(|word| word.split_once("-D")?.1.split_once('='));
         let own = defined.filter(|(key, _)| {
-            key.starts_with("zookeeper.") || ["jute.maxbuffer", "readonlymode.enabled"].contains(key)
+            key.starts_with("zookeeper.")
+                || ["jute.maxbuffer", "readonlymode.enabled", "java.security.auth.login.config"].contains(key)
         });
         properties.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
@@ -117,8 +122,12 @@ pub(super) fn apply(
     }
     let takeover = Takeover::take(&mut properties)?;
     let own = flags.clone();
+    let mut security = flags.security.clone();
+    if flags.secure_port.is_some() || properties.keys().any(|key| key.ends_with("secureClientPort")) {
+        super::keep_other_ports_plain(&mut security);
+    }
     // Invalid flags are reported later.
-    let unmet = demands::check(&mut properties, &flags.security.settings().unwrap_or_default()).err();
+    let unmet = demands::check(&mut properties, &security.settings().unwrap_or_default()).err();
     if file.is_some() && !properties.contains_key("zookeeper.tickTime") {
         properties.entry("tickTime".to_owned()).or_insert_with(|| DEFAULT_TICK_MS.to_owned());
     }
@@ -183,6 +192,17 @@ fn read(path: &Path) -> Result<Properties, SettingError> {
     let bytes = fs::read(path).map_err(|source| SettingError::Read { path: path.to_owned(), source })?;
     // Java reads these files as Latin-1, so comments need not be UTF-8.
     Ok(properties::parse(&String::from_utf8_lossy(&bytes)))
+}
+
+/// The lines of the [`JVM_SCRIPTS`] beside a `zoo.cfg`, without comments.
+fn read_scripts(zoo_cfg: &Path) -> Result<Vec<String>, SettingError> {
+    let mut lines = Vec::new();
+    for path in JVM_SCRIPTS.map(|name| zoo_cfg.with_file_name(name)).into_iter().filter(|it| it.is_file()) {
+        let bytes = fs::read(&path).map_err(|source| SettingError::Read { path, source })?;
+        let text = String::from_utf8_lossy(&bytes);
+        lines.extend(text.lines().filter(|line| !line.trim_start().starts_with('#')).map(str::to_owned));
+    }
+    Ok(lines)
 }
 
 /// Removes the supported variables, and returns the `zoo.cfg` that the image would generate.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use clap::FromArgMatches;
 use tempfile::TempDir;
 
 use super::Config;
@@ -17,7 +18,7 @@ fn parse(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Config, Strin
     let matches = super::PROFILE.command::<Flags>().try_get_matches_from([&["keeperd"], arguments].concat());
     let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     Config::from_sources(&matches.expect("valid flags"), environment.collect(), true)
-        .map(|startup| startup.config)
+        .and_then(|startup| startup.unmet.map_or(Ok(startup.config), Err))
         .map_err(|error| error.to_string())
 }
 
@@ -196,6 +197,34 @@ fn a_demand_that_is_not_met_ends_the_start() {
         assert!(with(&format!("{key}={demanding}")).is_err_and(|error| error.contains(key)), "{key}");
         assert!(!with(&format!("{key}={harmless}")).expect(key).warnings.concat().contains(key), "{key}");
     }
+}
+
+#[test]
+fn a_demand_is_judged_by_the_settings_that_the_server_ends_up_with() {
+    let tls = ["--data-dir=d", "--tls-cert=c", "--tls-key=k", "--tls-ca=a", "--tls-client-ca=a"];
+    for (flags, extra, key) in [
+        (&tls[..], "secureClientPort=2281 sslQuorum=true", "sslQuorum"),
+        (&tls, "secureClientPort=2281 ssl.clientAuth=none", "ssl.clientAuth"),
+        (&["--data-dir=d", "--secure=s", "--tls=allow"], "sslQuorum=true", "sslQuorum"),
+        (&["--data-dir=d", "--secure=s"], "ssl.crl=true", "ssl.crl"),
+        (&["--data-dir=d", "--secure=s"], "superUser=kafka", "superUser"),
+    ] {
+        let flags = super::PROFILE.command::<Flags>().get_matches_from([&["keeperd"], flags].concat());
+        let mut flags = Flags::from_arg_matches(&flags).expect("valid");
+        let environment = [("ZOO_CFG_EXTRA".to_owned(), extra.to_owned())].into();
+        let unmet = super::zookeeper::apply(None, environment, &mut flags).expect(extra).unmet;
+        assert!(unmet.is_some_and(|error| error.to_string().contains(key)), "{extra}");
+    }
+}
+
+#[test]
+fn the_options_of_a_java_env_count() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = write(&folder, "zoo.cfg", "dataDir=/d");
+    write(&folder, "java.env", "# -Dzookeeper.skipACL=yes\nexport JVMFLAGS=\"-Dzookeeper.tickTime=700\"\n");
+    assert_eq!(parse(&["--config", &file], &[]).expect("valid").server.tick, Duration::from_millis(700));
+    write(&folder, "java.env", "JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=true");
+    assert!(parse(&["--config", &file], &[]).is_err_and(|error| error.contains("SASLAuth")));
 }
 
 #[test]
