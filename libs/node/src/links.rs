@@ -11,7 +11,7 @@ use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
+use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage, Vote};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_secure::TlsFailure;
 use quorumkv_server::Tasks;
@@ -54,6 +54,15 @@ pub enum PeerEvent<P = Mutation> {
         /// The message.
         envelope: PeerEnvelope<P>,
     },
+}
+
+impl<P> PeerEvent<P> {
+    /// The sender, if this is a message that calls for an election or asks for a promise.
+    pub fn canvasser(&self) -> Option<NodeId> {
+        let Self::Message { from, envelope } = self else { return None };
+        matches!(envelope.body, PeerMessage::Leaderless { .. } | PeerMessage::Vote(Vote::Prepare { .. }))
+            .then_some(*from)
+    }
 }
 
 /// The context of all connections with other nodes: this node's identity, the others' addresses, and the

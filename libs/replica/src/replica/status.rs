@@ -102,6 +102,12 @@ pub struct Load {
 }
 
 impl<M: Machine> Replica<M> {
+    /// Whether this replica leads, and that peer holds enough to be promoted.
+    #[must_use]
+    pub fn is_caught_up(&self, node: NodeId) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.promotion_lag(&self.core, node).is_none())
+    }
+
     /// The sizes of this replica's queues and caches.
     pub fn load(&self) -> Load {
         let in_flight = match &self.role {

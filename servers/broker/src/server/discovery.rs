@@ -19,6 +19,7 @@ use super::{Attempt, Cluster, Config, StartError};
 use crate::core::Broker;
 use crate::server::registry::{Bootstrap, Findings, Registration, Registry, Report};
 use crate::storage::data_dir::{DataDir, InitialMembers};
+use crate::storage::rescue;
 
 /// How often a broker logs that it is waiting for the others.
 const REPORT: Duration = Duration::from_secs(10);
@@ -68,7 +69,11 @@ pub(super) async fn join(
         root: cluster.root.clone(),
         access: Access::server(security, &cluster.root, &["brokers"]),
         size: cluster.size,
-        me: Registration::new(me, data_dir.node(), address, page_port).secured(security),
+        me: Registration {
+            // Opening the storage reports a directory that cannot be read.
+            began_empty: rescue::has_entries(data_dir).is_ok_and(|has_entries| !has_entries),
+            ..Registration::new(me, data_dir.node(), address, page_port).secured(security)
+        },
         node: data_dir.node(),
         known: known.map(|first| (ClusterId::new(first.cluster), first.configuration())),
         replaces: rescue.and_then(|rescue| rescue.replaces).map(ClusterId::new),

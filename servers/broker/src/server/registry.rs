@@ -96,9 +96,9 @@ pub struct Registration {
     /// Whether its release can decode users and ACLs in the log.
     #[serde(default)]
     pub has_acls: bool,
-    /// Whether its release has a start counter, without which nothing shows that it is empty.
+    /// Whether its data directory had no entry at its start.
     #[serde(default)]
-    pub counts_starts: bool,
+    pub began_empty: bool,
     /// Whether its ports accept TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tls: bool,
@@ -144,7 +144,7 @@ impl Registration {
             peers,
             compacts: true,
             has_acls: true,
-            counts_starts: true,
+            began_empty: false,
             has_tls: false,
         }
     }
@@ -227,6 +227,8 @@ impl Registry {
                 // An expired session is followed by a new one.
                 let Ok(session) = establish(&config, &pace, earlier).await else { continue };
                 let session = current.insert(session);
+                // The registry may have lost the counter with the rest of its data.
+                self.counted = None;
                 while !session.is_broken() {
                     if let Err(reason) = self.refresh(&Records { session, root: &root }).await
                         && reminder.is_due()
@@ -271,8 +273,9 @@ impl Registry {
             }
             record => record,
         };
-        if self.findings.first.borrow().is_none() {
-            self.findings.first.send_replace(record.and_then(|(it, _)| it.bootstrap()));
+        if self.known.is_none() {
+            self.known = record.and_then(|(it, _)| it.bootstrap());
+            self.findings.first.send_replace(self.known.clone());
         }
         if self.may_count() && self.counted.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
             self.count(records, false).await?;
@@ -297,7 +300,7 @@ impl Registry {
         {
             record = records.write(&MembersRecord::of(known), record.map(|(_, version)| version)).await?;
         }
-        let own = self.known.as_ref().or(self.findings.first.borrow().as_ref()).map(|(cluster, _)| *cluster);
+        let own = self.known.as_ref().map(|(cluster, _)| *cluster);
         let standing = match (&record, standing) {
             (Some((record, _)), _) if own.is_some() && record.cluster() != own => Standing::Superseded,
             (_, Standing::Unknown | Standing::OlderCopy) => {

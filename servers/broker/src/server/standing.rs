@@ -36,7 +36,7 @@ impl Standing {
                 "this data directory is an older copy, which lacks the votes since: the broker joins as a new one when it is started while a majority of the others runs. If none is left, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR",
             ),
             Self::Superseded => Some(
-                "this data directory belongs to another cluster than the one in ZooKeeper, which was rescued or formed anew. To join that, start with an empty --data-dir. To return to this data, stop all brokers, and start this one with --rescue OLD_DIR --data-dir NEW_DIR",
+                "this data directory belongs to another cluster than the one in ZooKeeper, which was rescued or formed anew. To join that, start with an empty --data-dir. If ZooKeeper was rolled back, delete the znode brokers/members. To return to this data otherwise, stop all brokers, and start this one with --rescue OLD_DIR --data-dir NEW_DIR",
             ),
         }
     }
@@ -56,7 +56,7 @@ impl Census {
     /// Whether every voter has returned with an empty directory, and no other broker that runs may have data.
     pub(super) fn is_lost(&self) -> bool {
         let is_empty = |broker: &Registration| {
-            broker.counts_starts
+            broker.began_empty
                 && broker
                     .node()
                     .is_some_and(|node| !self.voters.contains(&node) && !self.starts.contains_key(&node))
@@ -105,7 +105,8 @@ mod tests {
     fn census(running: &[(u64, u64)], copies: &[u64]) -> Census {
         let register = |&(id, disk): &(u64, u64)| {
             let broker = Broker { id: id.try_into().unwrap(), host: String::new(), port: 1, rack: None };
-            (broker.id, Registration::new(&broker, node(id, disk), String::new(), None))
+            let registration = Registration::new(&broker, node(id, disk), String::new(), None);
+            (broker.id, Registration { began_empty: disk > 1, ..registration })
         };
         let starts = |id| (node(id, 1), Starts { count: 5, with_copy: copies.contains(&id) });
         Census {
@@ -124,6 +125,9 @@ mod tests {
         let mut with_unpublished_voter = census(&emptied, &[]);
         with_unpublished_voter.starts.insert(node(2, 2), Starts::at(1));
         assert!(!with_unpublished_voter.is_lost());
+        let mut with_upgraded_replacement = census(&emptied, &[]);
+        with_upgraded_replacement.registered.get_mut(&2).unwrap().began_empty = false;
+        assert!(!with_upgraded_replacement.is_lost());
     }
 
     #[test]

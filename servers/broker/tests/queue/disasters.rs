@@ -42,6 +42,21 @@ fn brokers_move_and_an_older_copy_waits_for_the_one_that_knows_more() -> Result<
 }
 
 #[test]
+fn a_cluster_outlives_the_data_of_its_registry() -> Result<()> {
+    let mut cluster = Cluster::start(3)?;
+    match_of(&cluster, 0, 2)?;
+    cluster.keepers[0].kill()?;
+    cluster.keepers[0].lose_disk()?;
+    cluster.keepers[0].restart()?;
+    // The emptied broker learns of the cluster only if the others have restored its record.
+    cluster.lose_disk(2)?;
+    cluster.spawn(2)?;
+    all_list(&cluster, &ALL, 2)?;
+    match_of(&cluster, 0, 1)?;
+    all_list(&cluster, &ALL, 3)
+}
+
+#[test]
 fn a_survivor_is_rescued_and_emptied_brokers_form_a_new_cluster() -> Result<()> {
     let mut cluster = Cluster::start(3)?;
     match_of(&cluster, 0, 4)?;

@@ -41,7 +41,7 @@ impl Keeper {
         }
     }
 
-    fn wanted_voters(&self) -> usize {
+    pub(crate) fn wanted_voters(&self) -> usize {
         listed_voters(&self.state, &self.settings).min(self.max_voters)
     }
 }

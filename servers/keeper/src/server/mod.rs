@@ -36,6 +36,7 @@ mod subject;
 mod succession;
 mod tasks;
 mod tls;
+mod witnesses;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

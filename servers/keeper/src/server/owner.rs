@@ -205,7 +205,7 @@ impl Owner {
             // that follows this server's vote finds the entry durable here.
             self.on_durable(&mut sources.durable);
             for message in messages.drain(..) {
-                self.host.on_peer(message);
+                self.on_peer(message);
             }
             for done in done.drain(..) {
                 self.on_task_result(done);
@@ -280,9 +280,9 @@ impl Owner {
                 voters = servers,
                 "not serving until the other servers of --servers have copied the data, because a write would be on too few disks: start them, or list only those that exist"
             );
-        } else if !self.host.driver.is_voter(&self.keeper.state().members) {
-            tracing::info!(
-                "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`"
+        } else if !self.host.driver.is_voter(self.host.replica().configuration()) {
+            tracing::warn!(
+                "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`. If the others have no leader either, their logs say what to do"
             );
         } else if reached * 2 <= servers {
             tracing::warn!(
@@ -296,7 +296,7 @@ impl Owner {
                 reached,
                 servers,
                 read_only,
-                "there is no leader for this server, although it reaches its peers: check their logs for refused connections"
+                "there is no leader for this server, although it reaches its peers: check their logs for refused connections, or for a leader that waits for more servers"
             );
         }
     }
@@ -319,7 +319,7 @@ impl Owner {
             if !self.keeper.has_backlog() {
                 tokio::select! {
                     _ = sources.durable.changed() => {}
-                    Some(message) = sources.peers.recv() => self.host.on_peer(message),
+                    Some(message) = sources.peers.recv() => self.on_peer(message),
                     () = sleep(HEARTBEAT) => self.host.handle(replica::Input::Tick),
                 }
             }

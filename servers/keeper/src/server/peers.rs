@@ -21,6 +21,7 @@ use super::PeerEvent;
 use super::forwarding;
 use super::owner::Event;
 use super::starts::LedgerFile;
+use super::witnesses::Witnesses;
 use crate::core::ensemble::{Answer, Introduction, Ledger, ServerStatus, Situation, Survey};
 use crate::core::txn::LoggedTxn;
 use crate::storage::Identity;
@@ -32,6 +33,7 @@ pub(super) struct LocalServer {
     /// Cancelled to make the server stop, and start again within its process.
     pub(super) restart: CancellationToken,
     pub(super) ledger_file: LedgerFile,
+    pub(super) witnesses: Witnesses,
 }
 
 #[derive(Debug)]
@@ -45,7 +47,12 @@ struct Shared {
 impl LocalServer {
     pub(super) fn new(situation: Situation, ledger_file: LedgerFile) -> Self {
         let shared = Shared { situation, members: Configuration::UNKNOWN, reaches_all: false };
-        Self { shared: Arc::new(Mutex::new(shared)), restart: CancellationToken::new(), ledger_file }
+        Self {
+            shared: Arc::new(Mutex::new(shared)),
+            restart: CancellationToken::new(),
+            ledger_file,
+            witnesses: Witnesses::default(),
+        }
     }
 
     pub(super) fn situation(&self) -> Situation {

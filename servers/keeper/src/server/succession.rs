@@ -1,11 +1,12 @@
 //! Probes the other servers for the [rules of succession](Situation::decide), and carries out their verdicts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_node::Dialer;
 use quorumkv_node::frames::HELLO_TIMEOUT;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::bootstrap::{INTERVAL, REPORT_INTERVAL};
 use super::peers::{LocalServer, survey};
@@ -65,8 +66,10 @@ pub(super) async fn settle(
         let (survey, _) = survey(dialer, situation.contacts(), patience).await;
         let (held, is_confirmed) = (Arc::clone(&holdings), situation.is_confirmed_by(&survey));
         let witnesses = survey.answers.keys().cloned().collect();
-        match blocking(move || situation.decide(&survey, &held)).await? {
+        let (verdict, survey) = blocking(move || (situation.decide(&survey, &held), survey)).await?;
+        match verdict {
             Verdict::Serve => {
+                local.witnesses.surveyed(&survey, BTreeSet::new());
                 local.count(dialer, witnesses, is_confirmed).await;
                 return Ok(Some(storage));
             }
@@ -99,14 +102,16 @@ pub(super) async fn settle(
 /// Returns when a running server has to stop, and to [settle] its data again.
 pub(super) async fn watch(local: &LocalServer, dialer: &Dialer) {
     loop {
-        sleep(WATCH_INTERVAL).await;
-        if local.misses_servers() {
+        let _ = timeout(WATCH_INTERVAL, local.witnesses.due()).await;
+        let waiting = local.witnesses.waiting();
+        if local.misses_servers() || !waiting.is_empty() {
             let (survey, _) = survey(dialer, local.situation().contacts(), START_PATIENCE).await;
             if local.situation().must_stop(&survey) {
                 return tracing::warn!(
                     "stopped serving, to compare this server's data with that of the others"
                 );
             }
+            local.witnesses.surveyed(&survey, waiting);
         }
     }
 }
@@ -135,9 +140,15 @@ fn shrink(config: &Config, situation: &Situation, holdings: &Holdings) -> Result
 }
 
 fn rejoin(config: &Config, situation: &Situation) -> Result<(), OpenError> {
-    tracing::info!(
-        "this server has nothing that the others lack, and no place in their ensemble: joining as a new one"
-    );
+    if situation.provenance.is_candidate {
+        tracing::info!(
+            "the others have begun with a restored tree, or one that is no older: joining them without this server's"
+        );
+    } else {
+        tracing::info!(
+            "this server has nothing that the others lack, and no place in their ensemble: joining as a new one"
+        );
+    }
     let old =
         if situation.is_empty() || situation.provenance.is_candidate { Old::Discard } else { Old::Keep };
     Directory::reset(&config.data_dir, &config.storage, config.slot(), &situation.rejoining(), old)
@@ -148,8 +159,10 @@ fn report(obstacle: Obstacle, last: &mut Option<(Obstacle, Instant)>) {
         return;
     }
     match obstacle {
-        Obstacle::Pending(_) => tracing::info!("{obstacle}"),
-        Obstacle::Retired => tracing::warn!("{obstacle}"),
+        Obstacle::Pending(_) if last.as_ref().is_none_or(|(last, _)| *last != obstacle) => {
+            tracing::info!("{obstacle}")
+        }
+        Obstacle::Pending(_) | Obstacle::Retired => tracing::warn!("{obstacle}"),
         _ => tracing::error!("{obstacle}"),
     }
     *last = Some((obstacle, Instant::now()));

@@ -32,7 +32,7 @@ async fn expect_root(ensemble: &Ensemble, data: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_best_tree_begins_the_ensemble_and_a_better_one_is_refused_afterwards() {
+async fn the_best_tree_begins_the_ensemble_and_a_better_import_yields_only_to_a_restore() {
     for source in [Seed::Import, Seed::Restore] {
         let mut ensemble = Ensemble::plan(list(1..=3));
         seed(&ensemble, 3, 6, source);
@@ -42,8 +42,13 @@ async fn the_best_tree_begins_the_ensemble_and_a_better_one_is_refused_afterward
         ensemble.client(1).await.set("/", b"later").await.expect("set");
         ensemble.stop(2).await;
         seed(&ensemble, 2, 7, Seed::Import);
-        let error = Server::start(ensemble.settings(2)).await.expect_err("refused");
-        assert!(error.to_string().contains("unrelated data"), "{error}");
+        if source == Seed::Restore {
+            ensemble.restart(2).await;
+            expect_root(&ensemble, b"later").await;
+        } else {
+            let error = Server::start(ensemble.settings(2)).await.expect_err("refused");
+            assert!(error.to_string().contains("unrelated data"), "{error}");
+        }
     }
 }
 

@@ -246,7 +246,11 @@ async fn old_directories_do_not_outvote_the_rescue_of_a_released_build() -> Resu
         trial.expect_idle(server, REFUSAL).await?;
     }
     ensure!(mark.exists(), "the source can be rescued again");
-    trial.expect_ensemble(1).await
+    trial.expect_idle(0, "a write would be on too few disks").await?;
+    trial.kill(1..3)?;
+    trial.servers[1..].iter_mut().try_for_each(Keeperd::lose_disk)?;
+    trial.start(1..3, 3)?;
+    trial.expect_ensemble(3).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

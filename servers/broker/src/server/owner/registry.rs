@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use quorumkv_node::PeerEvent;
 use quorumkv_node::starts::MAX_START_DELAY;
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::peer::{PeerMessage, Vote};
 use quorumkv_replica::{Formation, Input};
 use tokio::sync::watch;
 
@@ -54,14 +53,17 @@ impl Enrolment {
 impl Owner {
     /// Whether this broker was rescued, and waits for more voters.
     pub(super) fn is_forming(&self) -> bool {
-        self.enrolment.as_ref().is_some_and(|it| it.formation.is_some())
+        self.forming_size().is_some()
+    }
+
+    /// The number of voters that a rescued broker waits for.
+    pub(super) fn forming_size(&self) -> Option<usize> {
+        self.enrolment.as_ref()?.formation.map(|(_, size)| size)
     }
 
     /// Passes a peer's event to the replica. A directory that may be an older copy takes part in no election.
     pub(super) fn on_peer(&mut self, event: PeerEvent<Change>) {
-        let is_electoral = matches!(&event, PeerEvent::Message { envelope, .. }
-            if matches!(envelope.body, PeerMessage::Leaderless { .. } | PeerMessage::Vote(Vote::Prepare { .. })));
-        if let Some(enrolment) = self.enrolment.as_ref().filter(|_| is_electoral) {
+        if let Some(enrolment) = self.enrolment.as_ref().filter(|_| event.canvasser().is_some()) {
             let standing = *enrolment.standing.borrow();
             let is_unconfirmed = standing == Standing::Unknown
                 && !enrolment.report.borrow().is_led

@@ -83,6 +83,13 @@ pub struct Holdings {
 }
 
 impl Lineage {
+    /// Which of two seeds begins an ensemble. A restore is an operator's later decision, so it outranks an import,
+    /// whatever the zxids in ZooKeeper's files.
+    pub(super) fn rank(&self) -> (bool, Option<(u64, u64)>) {
+        let is_restored = self.seed.is_some() && self.begun_ms > 0 && self.ancestors.is_empty();
+        (is_restored, self.seed)
+    }
+
     pub(super) fn ancestor(&self, ensemble: Option<ClusterId>) -> Option<&Ancestor> {
         self.ancestors.iter().find(|ancestor| Some(ancestor.ensemble) == ensemble)
     }

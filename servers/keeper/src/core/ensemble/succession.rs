@@ -86,8 +86,10 @@ impl Situation {
         let begun = survey.holders().filter(|(_, it)| {
             !it.status.is_candidate && (is_observer || it.status.lineage.begun_ms >= own.begun_ms)
         });
-        match begun.max_by_key(|(_, it)| it.status.lineage.seed) {
-            Some((at, it)) if it.status.lineage.seed >= own.seed => return self.rejoin_through(at),
+        match begun.max_by_key(|(_, it)| it.status.lineage.rank()) {
+            Some((at, it)) if it.status.lineage.seed >= own.seed || it.status.lineage.rank() > own.rank() => {
+                return self.rejoin_through(at);
+            }
             Some((at, _)) => return Verdict::Refuse(Obstacle::Unrelated(at.clone())),
             None => {}
         }
@@ -98,8 +100,7 @@ impl Situation {
             let Some(Answer { status, .. }) = survey.answers.get(&voter.peer_address()) else {
                 return pending;
             };
-            // A restore is an operator's later decision, whatever the zxids in ZooKeeper's files.
-            let rank = |lineage: &Lineage, slot| (lineage.begun_ms > 0, lineage.seed, Reverse(slot));
+            let rank = |lineage: &Lineage, slot| (lineage.rank(), Reverse(slot));
             let is_better = rank(&status.lineage, slot) > rank(own, list.server);
             if is_observer || (status.is_candidate && is_better) {
                 return pending;

@@ -26,7 +26,9 @@ pub enum Verdict {
 #[non_exhaustive]
 pub enum Obstacle {
     /// The outcome depends on a server that is not ready.
-    #[error("waiting for the server at {0}, which may have newer data")]
+    #[error(
+        "waiting for the server at {0}, which may have newer data: start it, or remove it from the list of all servers"
+    )]
     Pending(String),
     /// A newer ensemble may lack writes of this server.
     #[error(

@@ -5,16 +5,25 @@ use std::time::Instant;
 
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Member;
+use quorumkv_replica::Formation;
 
 use super::Owner;
 use crate::core::ensemble::{Provenance, Roster, is_wildcard};
 use crate::core::{Input, LeaderReply};
 use crate::server::discovery::JoiningServer;
 use crate::server::forwarding::ForwardingLink;
-use crate::server::pods;
+use crate::server::{PeerEvent, pods};
 use crate::storage::{DirectoryError, Identity};
 
 impl Owner {
+    /// Passes a peer's event to the replica, unless it is about an election that this server has to stay out of.
+    pub(super) fn on_peer(&mut self, event: PeerEvent) {
+        let canvasser = event.canvasser().filter(|_| !self.has_had_leader);
+        if canvasser.is_none_or(|peer| self.local.witnesses.admit(peer)) {
+            self.host.on_peer(event);
+        }
+    }
+
     /// As the leader, advances the membership towards its target.
     pub(super) fn reconcile_members(&mut self) {
         let Some(ensemble) = &self.status.settings.ensemble else { return };
@@ -22,7 +31,11 @@ impl Owner {
         let (me, members) = (self.host.peers.me, &self.keeper.state().members);
         let Some(target) = self.target_members() else { return };
         let all_respond = self.reaches_all();
-        let steps = if self.pod.is_some() { target.steps(members, me) } else { self.keeper.steps() };
+        let mut steps = if self.pod.is_some() { target.steps(members, me) } else { self.keeper.steps() };
+        if self.keeper.is_forming() {
+            let is_ready = |node| self.host.replica().is_caught_up(node);
+            Formation::hold_promotions(&mut steps, members, self.keeper.wanted_voters(), is_ready);
+        }
         let are_listed = members.members().all(|member| target.includes(member));
         if (all_respond && are_listed && target.is_reached(members) && steps.is_empty())
             || !self.discovery.is_due()

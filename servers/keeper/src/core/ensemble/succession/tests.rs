@@ -61,6 +61,19 @@ fn a_higher_zxid_of_an_earlier_epoch_does_not_include_a_later_write() {
 }
 
 #[test]
+fn an_import_gives_way_to_a_restore_with_a_lower_zxid_but_not_to_such_an_import() {
+    let seeded = |slot, begun_ms, zxid, is_candidate| {
+        let (situation, holdings) = server(slot, &[slot], THREE, 1, 1);
+        let lineage = Lineage { begun_ms, seed: Some((1, zxid)), ..Lineage::default() };
+        let provenance = Provenance { lineage, is_candidate, ..Provenance::default() };
+        (Situation { provenance, ..situation }, holdings)
+    };
+    assert_eq!(verdict(seeded(2, 0, 9, true), &seeded(1, 7, 5, false).0), Verdict::Rejoin);
+    let refused = Verdict::Refuse(Obstacle::Unrelated(address(1)));
+    assert_eq!(verdict(seeded(2, 0, 9, true), &seeded(1, 0, 5, false).0), refused);
+}
+
+#[test]
 fn a_server_keeps_its_data_if_its_list_lacks_the_successor() {
     let successor = successor_of(&server(1, THREE, THREE, 2, 9));
     for listed in [&[2][..], &[2, 3]] {
