@@ -92,7 +92,8 @@ async fn pages_follow_the_users_and_rights_of_the_cluster() -> Result<()> {
         ensure!(!expect(403, &format!("{url}/{page}=private/a"), &web)?.contains("classified"), "{page}");
     }
     ensure!(expect(403, &format!("{url}/keys?q=a"), &web)?.contains("/keys?prefix=shared/"));
-    for path in ["/leases", "/keys?prefix=shared/&from=private/", "/keys?prefix=app/&from=private/&q=a"] {
+    ensure!(!expect(403, &format!("{url}/leases"), &web)?.contains(&lease.to_string()));
+    for path in ["/keys?prefix=shared/&from=private/", "/keys?prefix=app/&from=private/&q=a"] {
         ensure!(!expect(200, &format!("{url}{path}"), &web)?.contains("private/"), "{path}");
     }
     for page in [
