@@ -94,7 +94,7 @@ async fn a_node_that_came_back_is_reused() {
             client.get("key").await.unwrap();
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(30), reuse).await.expect("the node is asked again");
+    tokio::time::timeout(Duration::from_secs(30), reuse).await.expect("the node is asked again");
 }
 
 #[tokio::test]

@@ -160,7 +160,7 @@ fn report(obstacle: Obstacle, last: &mut Option<(Obstacle, Instant)>) {
     }
     match obstacle {
         Obstacle::Pending(_) if last.as_ref().is_none_or(|(last, _)| *last != obstacle) => {
-            tracing::info!("{obstacle}")
+            tracing::info!("{obstacle}");
         }
         Obstacle::Pending(_) | Obstacle::Retired => tracing::warn!("{obstacle}"),
         _ => tracing::error!("{obstacle}"),
