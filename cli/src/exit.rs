@@ -10,7 +10,7 @@ use quorumkv_client::{
 use quorumkv_secure::PLAIN_REFUSED;
 use serde_json::{Map, Value, json};
 
-use crate::warnings::warn;
+use crate::warnings::{one_line, warn};
 
 /// Exit codes other than 0. Their numbers and names are stable: scripts depend on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -260,7 +260,7 @@ impl Failure {
 impl Report {
     /// Formats one line of text.
     pub(crate) fn line(&self) -> String {
-        format!("kvctl: {}", crate::output::one_line(&self.text()))
+        format!("kvctl: {}", one_line(&self.text()))
     }
 
     fn text(&self) -> String {
@@ -280,7 +280,7 @@ impl Report {
             error.insert("advice".to_owned(), advice.as_ref().into());
         }
         error.extend(self.details.clone());
-        crate::output::to_json(&json!({ "error": error }))
+        quorumkv_records::text::to_json(&json!({ "error": error }))
     }
 }
 

@@ -106,12 +106,6 @@ pub(crate) async fn reader_gone() {
     }
 }
 
-/// A message on one line, in which no name that it quotes can control a terminal.
-pub(crate) fn one_line(message: &str) -> String {
-    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    bidi_escaped(message).replace(['\n', '\r'], " ").chars().map(escaped).collect()
-}
-
 /// A member of a JSON object with these bytes: `NAME` if they are UTF-8, else `NAME_base64`.
 pub(crate) fn bytes_member(name: &str, bytes: &[u8]) -> (String, String) {
     match text_or_base64(bytes) {

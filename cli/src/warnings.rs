@@ -6,8 +6,7 @@
 use std::io::{self, IsTerminal, Write};
 
 use parking_lot::Mutex;
-
-use crate::output::one_line;
+use quorumkv_values::text::bidi_escaped;
 
 /// The maximum number of warnings that are collected. Later ones are dropped; no command has so many
 /// different ones.
@@ -38,4 +37,10 @@ pub(crate) fn collect() {
 /// The warnings that were collected so far.
 pub(crate) fn take() -> Vec<String> {
     COLLECTED.lock().as_mut().map(std::mem::take).unwrap_or_default()
+}
+
+/// A message on one line, in which no name that it quotes can control a terminal.
+pub(crate) fn one_line(message: &str) -> String {
+    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    bidi_escaped(message).replace(['\n', '\r'], " ").chars().map(escaped).collect()
 }

@@ -15,6 +15,7 @@
 //! | [`port`] | the requests that one address takes |
 //! | [`call`] | what a procedure sees of its call |
 //! | [`login`] | who is calling: certificates and tokens |
+//! | `jwt` | signing and verifying JSON web tokens |
 //! | [`service`] | the procedures |
 //! | [`store`] | what they need from a node |
 //! | [`client`] | a gRPC client, for `kvd restore --from-etcd`, benchmarks and tests |
@@ -23,6 +24,7 @@ mod budget;
 pub mod call;
 pub mod client;
 pub mod grpc;
+mod jwt;
 pub mod login;
 pub mod messages;
 pub mod port;

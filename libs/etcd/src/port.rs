@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use quorumkv_secure::origin::host_of;
 
-pub use crate::login::jwt::{JwtKeys, JwtKeysError};
+pub use crate::jwt::{JwtKeys, JwtKeysError};
 
 /// The requests that an address takes. By default, all but those of other web sites.
 #[derive(Clone, Debug)]

@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 use crate::commands::member::is_unstarted;
 use crate::commands::status::{EndpointStatus, query_all};
 use crate::exit::{Code, Failure};
-use crate::output::{Format, Output, one_line, printable};
+use crate::output::{Format, Output, printable};
+use crate::warnings::one_line;
 use crate::warnings::warn;
 
 /// How often a change is planned again because another administrator was faster.

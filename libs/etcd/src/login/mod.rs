@@ -4,10 +4,9 @@
 //! |---|---|
 //! | `peer` | the client of a connection |
 //! | `user` | a name that a certificate or a token has proved, and its rights now |
-//! | `token`, `jwt` | signing and verifying the two kinds of tokens |
+//! | `token` | signing and verifying simple tokens |
 //! | `recent` | the tokens that this node has verified |
 
-pub(crate) mod jwt;
 mod peer;
 mod recent;
 pub(crate) mod token;

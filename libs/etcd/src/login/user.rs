@@ -11,8 +11,8 @@ use quorumkv_secure::scram::{Bcrypt, Hash, Verifier};
 use quorumkv_secure::{Secret, Security, Users};
 
 use super::Origin;
-use super::jwt::JwtClaims;
 use super::token::{self, Presented, Token};
+use crate::jwt::JwtClaims;
 use crate::port::TokenScheme;
 use crate::status::Status;
 use crate::store::{Accounts, CurrentRights};

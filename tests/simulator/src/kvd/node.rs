@@ -133,7 +133,7 @@ impl World {
     pub(crate) fn start(&mut self, id: NodeId) {
         let (mut settings, workload) = (self.plan.settings.clone(), self.plan.workload);
         // In the runs with users, a leader enables its protocol version without a request that needs it.
-        if self.seed >= crate::WITH_USERS && self.nodes[&id].protocol == TRANSACTIONS {
+        if self.seed >= crate::kvd::WITH_USERS && self.nodes[&id].protocol == TRANSACTIONS {
             settings.protocol = TRANSACTIONS;
         }
         // In a seventh of the runs, the state is larger than its cache.

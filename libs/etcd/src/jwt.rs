@@ -144,7 +144,7 @@ mod tests {
     use p256::pkcs8::{EncodePublicKey, LineEnding};
 
     use super::*;
-    use crate::login::token::now;
+    use jsonwebtoken::get_current_timestamp as now;
 
     /// A token without an expiry, signed by Python's `hmac`.
     const FOREIGN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJ1c2VybmFtZSI6InRlYW0vd2ViIiwicmV2aXNpb24iOjd9.\
