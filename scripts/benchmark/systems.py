@@ -255,7 +255,7 @@ class Brokers(Cluster):
 
 
 class Quorum(Cluster):
-    """Logs and nothing else: `libs/wal/examples/quorum.rs`."""
+    """Logs and nothing else: `libs/replication/wal/examples/quorum.rs`."""
 
     name = "quorum"
     base = 26800

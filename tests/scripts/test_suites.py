@@ -25,18 +25,18 @@ class Inputs(unittest.TestCase):
         return {suite.name for suite in load_suites() if ROOT / file in suite.inputs()}
 
     def test_an_edit_of_kvd_leaves_the_other_servers_verified(self):
-        for file in ("daemon/src/lib.rs", "libs/state/src/lib.rs", "libs/kv/src/lib.rs", "libs/etcd/src/lib.rs"):
+        for file in ("daemon/src/lib.rs", "daemon/state/src/lib.rs", "daemon/machine/src/lib.rs", "libs/etcd/src/lib.rs"):
             self.assertLessEqual({"applications", "chart", "ensemble"}, self.affected_by(file))
             self.assertFalse({"keeperd", "brokerd", "sequeld"} & self.affected_by(file))
 
     def test_a_shared_library_affects_all_servers(self):
-        self.assertLessEqual({"keeperd", "brokerd", "sequeld"}, self.affected_by("libs/wal/src/lib.rs"))
+        self.assertLessEqual({"keeperd", "brokerd", "sequeld"}, self.affected_by("libs/replication/wal/src/lib.rs"))
 
     def test_embedded_files_are_inputs(self):
-        self.assertIn("brokerd", self.affected_by("libs/console/assets/live.js"))
+        self.assertIn("brokerd", self.affected_by("libs/runtime/web/assets/live.js"))
 
     def test_unit_tests_are_no_input(self):
-        self.assertFalse(self.affected_by("libs/state/src/tests/mod.rs"))
+        self.assertFalse(self.affected_by("daemon/state/src/tests/mod.rs"))
 
 
 class Runs(unittest.TestCase):

@@ -300,7 +300,7 @@ fn forge(data_dir: &Path, from: &[u8], to: &[u8]) -> Result<()> {
 }
 
 /// The seed and the checked bytes of the frame that has the byte at `wanted`. A frame ends with its checksum: see
-/// `libs/tables/src/frame.rs`.
+/// `daemon/storage-engine/src/frame.rs`.
 fn frame_around(table: &[u8], number: u64, wanted: usize) -> Option<(u32, Range<usize>)> {
     let mut start = 0;
     loop {

@@ -43,7 +43,7 @@ async fn only_nodes_and_users_get_past_the_handshake() -> Result<()> {
     cluster.end_without(&[PASSWORD]).await
 }
 
-/// The limit of pending handshakes is tested in `libs/node`; here they are fewer than a test may open files.
+/// The limit of pending handshakes is tested in `libs/replication/links`; here they are fewer than a test may open files.
 async fn silent_connections_keep_nobody_out(cluster: &Cluster) -> Result<()> {
     let before = cluster.log(0)?.len();
     let mut silent = Vec::new();

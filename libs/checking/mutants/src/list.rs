@@ -619,7 +619,7 @@ mutants! {
     /// A change of users or ACLs is answered before the followers have applied it.
     AclAnsweredEarly,
 
-    // The store of kvd (docs/design/store.md). The model test of `libs/state` finds them.
+    // The store of kvd (docs/design/store.md). The model test of `daemon/state` finds them.
     /// A table is not synced.
     TableNotSynced,
     /// The manifest is replaced before the names of its tables are durable.

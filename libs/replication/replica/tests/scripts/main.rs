@@ -48,7 +48,7 @@
 //! ```
 
 mod cluster;
-#[path = "../../../../tests/simulator/src/model/mod.rs"]
+#[path = "../../../../../tests/simulator/src/model/mod.rs"]
 mod model;
 
 use std::path::Path;
