@@ -112,7 +112,7 @@ microbench *ARGS:
     #!/usr/bin/env bash
     set -euo pipefail
     [[ -z "{{ ARGS }}" ]] || exec cargo bench --bench '*' {{ ARGS }}
-    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica -p quorumkv-state
+    cargo bench --bench '*' -p quorumkv-protocol -p quorumkv-wal -p quorumkv-replica -p kvd-state
 
 # Build the manual as a site with search; `just site --serve` also serves it.
 site *ARGS:

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
-use quorumkv_manual::{ManualCommand, paths};
+use quorumkv_args::{ManualCommand, paths};
 
 use crate::commands::access::{self, RoleCommand, UserCommand};
 use crate::commands::backup::{self, BackupArguments, RestoreArguments};

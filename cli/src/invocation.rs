@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorumkv_args::ManualCommand;
 use quorumkv_client::{Endpoint, Transaction, Version};
-use quorumkv_manual::ManualCommand;
 
 use crate::args::{Arguments, Command};
 use crate::commands::access::{RoleTask, UserTask};

@@ -123,7 +123,7 @@ impl Pool {
         context: Arc<Context>,
     ) -> Self {
         // A node that is first needed after the DNS server has failed can then still be reached.
-        endpoints.iter().for_each(|endpoint| quorumkv_connect::prefetch(endpoint.as_str()));
+        endpoints.iter().for_each(|endpoint| quorumkv_net::prefetch(endpoint.as_str()));
         let node = |endpoint: &Endpoint| Arc::new(new_node(endpoint.clone(), connections, true, &context));
         Self {
             given: endpoints.iter().map(node).collect(),

@@ -27,7 +27,7 @@ impl Transport {
     /// Opens a stream. The caller limits the time.
     pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Stream, ConnectionFailure> {
         let dial = || async {
-            let socket = quorumkv_connect::connect(endpoint.as_str()).await?;
+            let socket = quorumkv_net::connect(endpoint.as_str()).await?;
             // Everything queued goes out in one write already, so waiting for more would only cost time.
             socket.set_nodelay(true)?;
             Ok(socket)

@@ -15,7 +15,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorumkv_node::starts::StartsFile;
+use quorumkv_links::starts::StartsFile;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 pub use quorumkv_server::data_dir::DataDirError;

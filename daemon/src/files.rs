@@ -28,7 +28,7 @@ struct Shares {
 impl Shares {
     /// Divides a limit, with this many files open already.
     fn of(limit: usize, open: usize) -> Self {
-        let state = quorumkv_state::max_open_tables(limit);
+        let state = kvd_state::max_open_tables(limit);
         let handshakes = (limit / 16).clamp(4, 1024);
         let clients = limit.saturating_sub(open + OWN + NODES + 2 * state + handshakes).max(1);
         Self { state, handshakes, clients }

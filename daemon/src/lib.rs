@@ -10,7 +10,7 @@
 //! | `serve` | the listener, clients, forwarding to the leader |
 //! | `node` | state shared by a node's tasks, messages to the owner, reply queues |
 //! | `cold_reads` | loads keys before the replica reads them |
-//! | `apply` | the threads that write the state, which is in `quorumkv_state` |
+//! | `apply` | the threads that write the state, which is in `kvd_state` |
 //! | `watch` | the watch hub, and watch streams |
 //! | `coordination` | ZooKeeper |
 //! | `peers` | the node's own keeper, and the gossip that replaces an outside ZooKeeper |

@@ -15,7 +15,7 @@ from fuzz_targets import Target
 
 # An entry of the compiler's table of edges is an address and a word of flags.
 ENTRY_BYTES = 16
-PRODUCT = re.compile(r"\b(quorumkv_\w+|kvd|kvctl)::")
+PRODUCT = re.compile(r"\b(quorumkv_\w+|kvd\w*|kvctl\w*)::")
 NOT_DECODING = re.compile(r"tests::|fuzz::|^core::ptr::drop_in_place|core::fmt::")
 
 

@@ -27,7 +27,7 @@ mod internal {
     pub use {quorumkv_driver as driver, quorumkv_replica as replica};
     pub use {quorumkv_scaling as scaling, quorumkv_wal as wal};
     pub mod node {
-        pub use quorumkv_node::{log::*, routes::Routes};
+        pub use quorumkv_links::{log::*, routes::Routes};
     }
     pub mod secure {
         pub use quorumkv_secure::{alpn::Protocols, certs::CertsError, *};

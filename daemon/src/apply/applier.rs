@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use kvd_state::{Fill, Progress, ReserveThread, RestoreError, Staging, State};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::{EntryId, ErrorCode, Version};
 use quorumkv_replica::{DigestTask, footprint};
 use quorumkv_server::threads::spawn_essential;
-use quorumkv_state::{Fill, Progress, ReserveThread, RestoreError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::flusher::{Flusher, Task};

@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use kvd_state::{Options, SnapshotSource};
 use quorumkv_protocol::mutation::Body;
 use quorumkv_protocol::peer::Compare;
 use quorumkv_protocol::{Epoch, NodeId};
-use quorumkv_state::{Options, SnapshotSource};
 use tempfile::TempDir;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 

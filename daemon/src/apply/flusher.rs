@@ -10,10 +10,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use kvd_state::{ApplyError, Cause, PersistError, Staging, State};
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::DigestTask;
 use quorumkv_server::threads::spawn_essential;
-use quorumkv_state::{ApplyError, Cause, PersistError, Staging, State};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::fatal::{DIRECTORY_GONE_ADVICE, die};

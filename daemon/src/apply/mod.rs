@@ -8,7 +8,7 @@ mod snapshots;
 mod tests;
 
 pub(crate) use applier::{Applier, ApplyObserver, Job};
-pub(crate) use quorumkv_node::log::{
+pub(crate) use quorumkv_links::log::{
     LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
 };
 pub(crate) use snapshots::SnapshotServer;
@@ -18,7 +18,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorumkv_kv::{KeyView, StateView, Visitor};
+use kvd_machine::{KeyView, StateView, Visitor};
+use kvd_state::{OpenStateError, Options, ReadError, State};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -27,7 +28,6 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, Unreadable};
-use quorumkv_state::{OpenStateError, Options, ReadError, State};
 use quorumkv_wal as wal;
 
 use crate::cold_reads::WarmLeases;

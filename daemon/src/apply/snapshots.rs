@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvd_state::{ChunkError, ReadError, SnapshotSource, State};
 use parking_lot::Mutex;
 use quorumkv_protocol::client::SnapshotProgress;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{NodeId, Version};
-use quorumkv_state::{ChunkError, ReadError, SnapshotSource, State};
 
 use crate::fatal::die;
 use crate::node::Load;

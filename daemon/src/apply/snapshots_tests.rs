@@ -1,7 +1,7 @@
+use kvd_state::{Options, Staging};
 use quorumkv_disks::faulty::Disk;
 use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation};
 use quorumkv_protocol::{EntryId, Epoch};
-use quorumkv_state::{Options, Staging};
 
 use super::*;
 

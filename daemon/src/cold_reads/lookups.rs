@@ -1,14 +1,14 @@
 //! Predicts what the replica reads from the state when it handles an event.
 
 use bytes::Bytes;
-use quorumkv_node::PeerEvent;
+use kvd_state::{Need, State};
+use quorumkv_links::PeerEvent;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::transaction::{Step, Test};
-use quorumkv_state::{Need, State};
 
 use crate::node::{Event, LeaderCall, LeaderOperation};
 

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
+use kvd_state::{Pin, State};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, LeaseId};
-use quorumkv_state::{Pin, State};
 
 use super::WarmLeases;
 use super::lookups::{self, Lookup};

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use quorumkv_kv::KeyView;
+use kvd_machine::KeyView;
+use kvd_state::View;
 use quorumkv_protocol::Limit;
 use quorumkv_protocol::range::{Order, Projection};
-use quorumkv_state::View;
 
 use super::lookups::Scan;
 use super::warm_leases::LeaseBatch;

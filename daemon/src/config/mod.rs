@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ArgMatches;
-use quorumkv_node::Dialer;
+use quorumkv_links::Dialer;
 use quorumkv_protocol::membership::MAX_MEMBERS;
 use quorumkv_scaling::{Pod, PodName, PodNameError};
 use quorumkv_secure::Mode;
@@ -200,7 +200,7 @@ impl Config {
         let log_segment_kib = flags.log_segment_kib.unwrap_or(32 << 10);
         // Every entry within the native limits fits, so that no spare segment has to be enlarged for it.
         in_range("log-segment-kib", "16384 to 1048576", (16 << 10..=1 << 20).contains(&log_segment_kib))?;
-        let state_file_kib = flags.state_file_kib.unwrap_or(quorumkv_state::FILE_BYTES >> 10);
+        let state_file_kib = flags.state_file_kib.unwrap_or(kvd_state::FILE_BYTES >> 10);
         in_range("state-file-kib", "16 to 65536", (16..=64 << 10).contains(&state_file_kib))?;
         let pod = flags.pod_host.as_deref().map(str::parse::<PodName>).transpose()?;
         let advertise = advertise(flags.advertise.clone(), pod.as_ref(), host, port)?;

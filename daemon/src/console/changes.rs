@@ -2,10 +2,10 @@
 
 use axum::Extension;
 use maud::html;
-use quorumkv_console::format::grouped;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::EventKind;
+use quorumkv_web::format::grouped;
 
 use super::client::ConsoleClient;
 use super::keys::{fits_field, key_link, name, prefix_link, preview, with_grants};

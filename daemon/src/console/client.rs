@@ -7,8 +7,8 @@ use axum::Extension;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response as HttpResponse};
 use bytes::Bytes;
+use kvd_state::{ReadError, View};
 use maud::Markup;
-use quorumkv_console::query::Query;
 use quorumkv_keys::versions::time_text;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{Requirement, Right, Scope};
@@ -17,7 +17,7 @@ use quorumkv_protocol::extension::{AnyRequest, AnyResponse, ExtensionRequest, Ex
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeRequest, ReadPoint, Span};
 use quorumkv_secure::{Login, LoginError, Mode};
 use quorumkv_server::admin::{HttpPeer, basic_credentials, unauthorized};
-use quorumkv_state::{ReadError, View};
+use quorumkv_web::query::Query;
 use tokio::sync::oneshot;
 
 use super::Console;

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use axum::Extension;
 use bytes::Bytes;
+use kvd_machine::KeyView;
+use kvd_state::{ReadError, View};
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, duration, grouped};
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets::pager;
-use quorumkv_kv::KeyView;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseQuery, LeaseStatus};
 use quorumkv_protocol::queue::{Queue, rank};
 use quorumkv_protocol::range::{KeyValue, Order, Projection};
-use quorumkv_state::{ReadError, View};
+use quorumkv_web::format::{counted, duration, grouped};
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets::pager;
 
 use super::client::{ConsoleClient, unexpected};
 use super::keys::{key_link, name, prefix_link};

@@ -1,4 +1,4 @@
-//! The web console that every node serves (docs/guides/console.md). `quorumkv_console` has the frame and the style.
+//! The web console that every node serves (docs/guides/console.md). `quorumkv_web` has the frame and the style.
 //!
 //! An open page is fetched again every second. No login outlives its request, so a changed password or a
 //! revoked right takes effect at once.
@@ -35,13 +35,13 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use quorumkv_client::sequences::Sequences;
-use quorumkv_console::{assets, guard};
 use quorumkv_protocol::ClientId;
 use quorumkv_protocol::membership::Member;
 use quorumkv_secure::Mode;
 use quorumkv_server::admin::{self, HttpPeer};
 use quorumkv_server::links::is_blocked;
 use quorumkv_server::listener::Listener;
+use quorumkv_web::{assets, guard};
 use tokio_util::sync::CancellationToken;
 
 use self::client::ConsoleClient;

@@ -3,11 +3,11 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
-use quorumkv_console::frame::{Frame, Live};
-use quorumkv_console::query::Link;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Rejection};
 use quorumkv_secure::Mode;
+use quorumkv_web::frame::{Frame, Live};
+use quorumkv_web::query::Link;
 
 use super::client::ConsoleClient;
 

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use axum::http::header::{ORIGIN, REFERER};
 use axum::http::{Request, Uri, Version};
-use quorumkv_console::guard::host_name;
 use quorumkv_secure::origin::host_of;
+use quorumkv_web::guard::host_name;
 
 /// Whether anything in a request shows that it has passed a proxy. With its defaults, nginx rewrites `Host` and adds
 /// no header. But it speaks HTTP/1.0, and a browser still names the address at which it has opened the page.

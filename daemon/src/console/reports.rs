@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::{Extension, Json};
 use futures::future::join_all;
-use quorumkv_node::frames;
+use quorumkv_links::frames;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
@@ -137,7 +137,7 @@ impl Console {
     async fn report_of(&self, member: &Member) -> Option<NodeReport> {
         let (host, port) = self.address_of(member)?;
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let socket = quorumkv_connect::connect(&address).await.ok()?;
+        let socket = quorumkv_net::connect(&address).await.ok()?;
         let stream: Stream = match self.node.security.node_tls() {
             Some(tls) => Box::pin(tls.handshake(socket, &host, alpn::HTTP1)).await.ok()?,
             None => socket.into(),

@@ -34,14 +34,14 @@ mod task;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_node::Tasks;
+use quorumkv_links::Tasks;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use client_urls::ClientUrl;
 pub use epochs::AllocateEpochError;
-pub use quorumkv_node::starts::Starts;
+pub use quorumkv_links::starts::Starts;
 pub use quorumkv_zookeeper::{
     ConnectString, ConnectStringError, DEFAULT_PORT, DEFAULT_ROOT, HostPort, HostPortError,
 };

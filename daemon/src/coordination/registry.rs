@@ -13,7 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::Coordinator;
 use super::HostPort;
-use quorumkv_node::starts::Starts;
+use quorumkv_links::starts::Starts;
 use quorumkv_zookeeper::backoff;
 use quorumkv_zookeeper::{OperationError, Session};
 

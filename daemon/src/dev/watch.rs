@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumkv_node::dial::{Opened, greet};
-use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT};
+use quorumkv_links::dial::{Opened, greet};
+use quorumkv_links::frames::{self, ConnectionError, HELLO_TIMEOUT};
 use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
@@ -35,7 +35,7 @@ impl Endpoint {
 
     async fn connect(&self) -> Result<Opened, ConnectionError> {
         let connecting = async {
-            let socket = quorumkv_connect::connect(&self.address).await?;
+            let socket = quorumkv_net::connect(&self.address).await?;
             let stream = match &self.tls {
                 Some(tls) => tls.handshake(socket, HOST, alpn::QUORUMKV).await?,
                 None => socket.into(),

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use kvd_watch::Output;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{self, Events, Pending};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
-use quorumkv_watch::Output;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

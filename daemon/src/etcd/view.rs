@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use kvd_machine::KeyView;
+use kvd_state::ReadError;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::View;
-use quorumkv_kv::KeyView;
 use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
-use quorumkv_state::ReadError;
 
 use crate::node::{Node, unreadable};
 
@@ -20,7 +20,7 @@ const CHECK_INTERVAL: u64 = 1024;
 
 pub(super) struct NodeView {
     node: Arc<Node>,
-    view: quorumkv_state::View,
+    view: kvd_state::View,
     deadline: Instant,
 }
 
@@ -58,7 +58,7 @@ impl NodeView {
         Self { view: node.state().reader(), node, deadline }
     }
 
-    fn with(&self, view: quorumkv_state::View) -> Box<dyn View> {
+    fn with(&self, view: kvd_state::View) -> Box<dyn View> {
         Box::new(Self { node: Arc::clone(&self.node), view, deadline: self.deadline })
     }
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use kvd_state::CachedBytes;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
-use quorumkv_state::CachedBytes;
 
 use super::{Metrics, add, add_bytes};
 

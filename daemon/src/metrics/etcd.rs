@@ -13,7 +13,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::{Registry, Unit};
 use quorumkv_etcd::server::{CallKind, served_methods};
 use quorumkv_etcd::status::Code;
-use quorumkv_node::traffic::Durations;
+use quorumkv_links::traffic::Durations;
 use quorumkv_protocol::Epoch;
 
 use super::{Kind, Metrics, add};

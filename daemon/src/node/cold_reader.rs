@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorumkv_node::Tasks;
+use kvd_state::{Need, Pin, State};
+use quorumkv_links::Tasks;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
-use quorumkv_state::{Need, Pin, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout_at;
 

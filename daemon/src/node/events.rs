@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_node::PeerEvent;
+use kvd_state::{Scrub, Scrubbed, Shortage, View};
+use quorumkv_links::PeerEvent;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{Digest, SnapshotChunk};
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
-use quorumkv_state::{Scrub, Scrubbed, Shortage, View};
 use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
 

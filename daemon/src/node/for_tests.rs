@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorumkv_node::Tasks;
+use kvd_state::{Options, State};
+use quorumkv_links::Tasks;
 use quorumkv_protocol::NodeId;
-use quorumkv_state::{Options, State};
 use tokio::sync::mpsc::channel;
 use tokio_util::sync::CancellationToken;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use kvd_state::State;
 use parking_lot::{Mutex, RwLock};
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_replica::Status;
-use quorumkv_state::State;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use kvd_state::Shortage;
 use parking_lot::RwLock;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::client::{DamagedPart, Takeover};
 use quorumkv_replica::{Membership, Status, Timestamp};
-use quorumkv_state::Shortage;
 
 use crate::metrics::Metrics;
 

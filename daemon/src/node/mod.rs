@@ -40,12 +40,12 @@ pub(crate) use topology::{Configurations, Leadership, MESH_ROLE, MemberProfile, 
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorumkv_node::{Dialer, Peers, Routes, Tasks};
+use kvd_state::State;
+use quorumkv_links::{Dialer, Peers, Routes, Tasks};
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::{ClientId, ClusterId, NodeId};
 use quorumkv_replica::{Status, Timestamp};
 use quorumkv_secure::Security;
-use quorumkv_state::State;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

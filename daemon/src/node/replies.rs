@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorumkv_node::budget::{Budget, Charge};
+use quorumkv_links::budget::{Budget, Charge};
 use quorumkv_protocol::client::{Failure, Response, SnapshotPage};
 use quorumkv_protocol::extension::{AnyResponse, AnyResponseEnvelope, ExtensionResponse};
 use quorumkv_protocol::hello::Limits;

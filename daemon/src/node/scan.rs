@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvd_state::{Page, ReadError, Record, Values, View};
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{Failure, Item, MAX_SCAN_ITEMS, Response, Scanned, SnapshotPage, Versioned};
 use quorumkv_protocol::extension::{
@@ -11,7 +12,6 @@ use quorumkv_protocol::extension::{
 };
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::{ErrorCode, frame};
-use quorumkv_state::{Page, ReadError, Record, Values, View};
 
 use super::{Event, Node};
 use crate::fatal::die;

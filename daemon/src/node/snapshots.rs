@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kvd_state::View;
 use parking_lot::Mutex;
 use quorumkv_mutants::mutant;
-use quorumkv_state::View;
 
 use super::Node;
 
@@ -101,7 +101,7 @@ impl ClientSnapshots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorumkv_state::{Options, State};
+    use kvd_state::{Options, State};
 
     #[test]
     fn a_snapshot_that_was_read_makes_space_for_others() {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use quorumkv_node::AddressBook;
-use quorumkv_node::frames::{Reader, Writer};
+use quorumkv_links::AddressBook;
+use quorumkv_links::frames::{Reader, Writer};
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::{Role, VERSIONS};
 use quorumkv_protocol::membership::{Configuration, Member};

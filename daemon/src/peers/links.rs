@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT, Writer};
+use quorumkv_links::frames::{self, ConnectionError, HELLO_TIMEOUT, Writer};
 use quorumkv_protocol::hello::Hello;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

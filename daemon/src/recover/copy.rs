@@ -1,9 +1,9 @@
 //! Fills the state of a new cluster from the best survivor of the old one.
 
+use kvd_state::{SnapshotSource, Staging, State};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::{Lease, LeasePhase};
-use quorumkv_state::{SnapshotSource, Staging, State};
 
 use super::RecoverError;
 use super::new::Inheritance;

@@ -7,12 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-pub use quorumkv_etcd_data::Member as EtcdMember;
-use quorumkv_etcd_data::{Directory, Paths};
+pub use kvd_etcd_files::Member as EtcdMember;
+use kvd_etcd_files::{Directory, Paths};
+use kvd_state::{Options, State};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::history::Retention;
 use quorumkv_server::data_dir::write_atomic;
-use quorumkv_state::{Options, State};
 use serde::{Deserialize, Serialize};
 
 use super::import::{Import, Imported};

@@ -1,6 +1,7 @@
 //! Fills the state of a new cluster with keys that keep their versions, whatever their source.
 
 use bytes::Bytes;
+use kvd_state::{Record, Staging, State};
 use quorumkv_protocol::access::Row;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
@@ -8,7 +9,6 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
-use quorumkv_state::{Record, Staging, State};
 
 use super::RecoverError;
 use super::new::Inheritance;

@@ -40,10 +40,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quorumkv_etcd_data::{Defect, FileError};
+use kvd_etcd_files::{Defect, FileError};
+use kvd_state::OpenStateError;
 use quorumkv_protocol::{ClusterId, Rejection, Version};
 use quorumkv_records::backup::BackupError;
-use quorumkv_state::OpenStateError;
 use thiserror::Error;
 
 use crate::coordination::{HostPort, HostPortError};

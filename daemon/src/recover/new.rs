@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvd_state::{Options, State};
 use quorumkv_protocol::access::{AccessSettings, Record, Row, RowChange};
 use quorumkv_protocol::entry::Reconfiguration;
 use quorumkv_protocol::history::ClusterSettings;
@@ -11,7 +12,6 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::mutation::{Body, Control, Entry, Mutation};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
-use quorumkv_state::{Options, State};
 use quorumkv_wal as wal;
 use serde_json::{Value, json};
 

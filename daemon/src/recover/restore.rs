@@ -9,12 +9,12 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::SystemTime;
 
+use kvd_state::State;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::Row;
 use quorumkv_records::backup::{AccessTotals, BackupError, Header, Item, Reader, Summary};
 use quorumkv_records::error::MAX_VALUE_BYTES;
 use quorumkv_records::input;
-use quorumkv_state::State;
 use serde_json::json;
 
 use super::flags::RestoreFlags;
@@ -39,7 +39,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<(), RecoverError> {
     let name = if file == "-" { "stdin".to_owned() } else { file.display().to_string() };
     let failed = |source| RecoverError::Backup { name: name.clone(), source };
     let (head, input) = open(file).map_err(failed)?;
-    let text = if quorumkv_etcd_data::has_magic(&head) {
+    let text = if kvd_etcd_files::has_magic(&head) {
         import::restore(flags, address.as_ref(), &name, input)?
     } else {
         let reader = Reader::open(input).map_err(failed)?;

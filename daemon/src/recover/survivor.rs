@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use kvd_state::{OpenStateError, Options, State};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
-use quorumkv_state::{OpenStateError, Options, State};
 use quorumkv_wal as wal;
 
 use super::RecoverError;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorumkv_node::frames::{self, ConnectionError, Writer};
+use quorumkv_links::frames::{self, ConnectionError, Writer};
 use quorumkv_protocol::frame::AT_WORK;
 use quorumkv_protocol::hello::SAYS_AT_WORK;
 use tokio::time::{Instant, Sleep, sleep};

@@ -1,6 +1,6 @@
 //! Finds out who a client of the native port is: by SCRAM, by its certificate, or not at all.
 
-use quorumkv_node::greeting::{Denial, Greeting};
+use quorumkv_links::greeting::{Denial, Greeting};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::hello::Role;

@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use quorumkv_node::AddressBook;
-use quorumkv_node::frames::ConnectionError;
-use quorumkv_node::greeting::{Denial, Greeting};
-use quorumkv_node::handshake::{Admitted, Handshake, LocalIdentity, PeerHandler, PeerListener};
+use quorumkv_links::AddressBook;
+use quorumkv_links::frames::ConnectionError;
+use quorumkv_links::greeting::{Denial, Greeting};
+use quorumkv_links::handshake::{Admitted, Handshake, LocalIdentity, PeerHandler, PeerListener};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::hello::Role;
 use quorumkv_secure::Security;

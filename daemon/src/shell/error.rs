@@ -2,9 +2,9 @@
 
 use std::io;
 
+use kvd_state::OpenStateError;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_server::listener::ListenError;
-use quorumkv_state::OpenStateError;
 use thiserror::Error;
 
 use super::bootstrap::FormError;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::host::log_stall;
+use kvd_state::{Scrub, Scrubbed, Shortage, State};
+use quorumkv_links::host::log_stall;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_protocol::{EntryId, Version};
 use quorumkv_replica::{Stall, Status};
-use quorumkv_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
 

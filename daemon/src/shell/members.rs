@@ -1,6 +1,6 @@
 //! The list of the members, with their progress, as the leader knows it.
 
-use quorumkv_kv::Keyed;
+use kvd_machine::Keyed;
 use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::client::{MemberStatus, Members, NodeRole};
 use quorumkv_protocol::membership::Member;

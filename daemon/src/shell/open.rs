@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use quorumkv_node::Routes;
-use quorumkv_node::log::Synced;
+use kvd_state::{OpenStateError, Options, State};
+use quorumkv_links::Routes;
+use quorumkv_links::log::Synced;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{PersistId, Recovered};
-use quorumkv_state::{OpenStateError, Options, State};
 use quorumkv_wal as wal;
 use thiserror::Error;
 use tokio::sync::mpsc;

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorumkv_node::frames::{self, ConnectionError};
+use quorumkv_links::frames::{self, ConnectionError};
 use quorumkv_protocol::client::{Members, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};

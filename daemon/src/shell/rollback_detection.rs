@@ -1,11 +1,11 @@
-//! Compares a node's [start counter](quorumkv_node::starts) with that in ZooKeeper. A directory with a lower number is an
+//! Compares a node's [start counter](quorumkv_links::starts) with that in ZooKeeper. A directory with a lower number is an
 //! older copy, and counts as a lost disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorumkv_node::starts::{COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile};
+use quorumkv_links::starts::{COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::task::spawn_blocking;

@@ -8,9 +8,9 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_kv::Keyed;
-use quorumkv_node::starts::StartsFile;
-use quorumkv_node::{Dialer, Links, Routes, Tasks};
+use kvd_machine::Keyed;
+use quorumkv_links::starts::StartsFile;
+use quorumkv_links::{Dialer, Links, Routes, Tasks};
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role, VERSIONS};
 use quorumkv_protocol::{ClusterId, NodeId};
@@ -110,7 +110,7 @@ async fn run_once(
     let outdated = if let Staleness::Outdated(reason) = staleness { Some(reason) } else { None };
     let mut data_dir = open_data_dir(&config).await?;
     // Older builds refuse unknown files in the data directory, but not in the log's folder.
-    quorumkv_connect::persist_in(data_dir.log().join(quorumkv_connect::ADDRESSES_FILE));
+    quorumkv_net::persist_in(data_dir.log().join(quorumkv_net::ADDRESSES_FILE));
     if config.storage == Storage::Memory {
         // A killed process could not clean up.
         data_dir = data_dir.wipe()?;
@@ -148,7 +148,7 @@ async fn run_once(
     );
     node.timeline.record(MilestoneKind::Progress, &node.address, "started".to_owned(), None);
     // The next start connects to this address, to check that no copy of this node runs there.
-    quorumkv_connect::prefetch(&node.address);
+    quorumkv_net::prefetch(&node.address);
     if let Some((part, what)) = lost {
         node.health.data_lost(part, what);
     }

@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use futures::FutureExt;
+use kvd_watch::{DuplicateWatch, Output};
+use quorumkv_links::budget::Charge;
+use quorumkv_links::frames::{self, ConnectionError, Reader, Writer};
 use quorumkv_mutants::mutant;
-use quorumkv_node::budget::Charge;
-use quorumkv_node::frames::{self, ConnectionError, Reader, Writer};
 use quorumkv_protocol::frame::AT_WORK;
 use quorumkv_protocol::watch::WatchRequest;
 use quorumkv_protocol::{ErrorCode, Rejection};
-use quorumkv_watch::{DuplicateWatch, Output};
 use thiserror::Error;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;

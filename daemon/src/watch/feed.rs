@@ -3,11 +3,11 @@
 use std::mem;
 use std::sync::Arc;
 
+use kvd_state::HistoryError;
+use kvd_watch::{DuplicateWatch, NoHistory, Output, Read, Stream, StreamId};
 use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::watch::{WatchFilter, WatchId};
-use quorumkv_state::HistoryError;
-use quorumkv_watch::{DuplicateWatch, NoHistory, Output, Read, Stream, StreamId};
 use tokio::sync::{Mutex as AsyncMutex, Notify, oneshot};
 use tokio::task::{spawn_blocking, yield_now};
 

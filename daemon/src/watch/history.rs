@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorumkv_kv::KeyView;
+use kvd_machine::KeyView;
+use kvd_state::{HistoryError, View};
+use kvd_watch::History;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_state::{HistoryError, View};
-use quorumkv_watch::History;
 
 pub(super) struct StoredHistory<'a>(pub(super) &'a View);
 

@@ -1,4 +1,4 @@
-//! Serves watches: runs the hub of `quorumkv_watch` on the node's applied entries (docs/design/watches.md).
+//! Serves watches: runs the hub of `kvd_watch` on the node's applied entries (docs/design/watches.md).
 
 mod availability;
 mod connection;
@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use kvd_watch::{BATCH_BYTES, Excerpt, Page, Ring, Router, Stream, StreamId};
 use parking_lot::Mutex;
-use quorumkv_node::budget::Budget;
+use quorumkv_links::budget::Budget;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_watch::{BATCH_BYTES, Excerpt, Page, Ring, Router, Stream, StreamId};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::sleep;

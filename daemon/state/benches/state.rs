@@ -1,4 +1,4 @@
-//! Measures what it costs to apply entries and to read keys: `cargo bench -p quorumkv-state --bench state`.
+//! Measures what it costs to apply entries and to read keys: `cargo bench -p kvd-state --bench state`.
 
 #![allow(missing_docs, reason = "criterion's macros make public functions")]
 
@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use quorumkv_kv::KeyView;
+use kvd_machine::KeyView;
+use kvd_state::{Options, State, View};
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
-use quorumkv_state::{Options, State, View};
 
 /// The entries that are applied together.
 const ENTRIES: u64 = 128;

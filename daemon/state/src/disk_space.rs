@@ -224,7 +224,7 @@ impl DiskSpace {
     }
 
     /// Whether a lack of space has caused the error, which is then recorded.
-    pub(crate) fn explains(&self, error: &quorumkv_tables::Error) -> bool {
+    pub(crate) fn explains(&self, error: &kvd_storage_engine::Error) -> bool {
         let is_out_of_space = Cause::of(error) == Cause::NoSpace;
         if is_out_of_space {
             self.record_exhausted();
@@ -350,7 +350,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let space = DiskSpace::new(directory.path(), 16 << 20);
         let status = || space.status(0).expect("the disk can be measured");
-        let failure = |code: rustix::io::Errno| quorumkv_tables::Error::Io {
+        let failure = |code: rustix::io::Errno| kvd_storage_engine::Error::Io {
             path: PathBuf::new(),
             source: code.into(),
         };

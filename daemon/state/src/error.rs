@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kvd_storage_engine as tables;
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_tables as tables;
 use thiserror::Error;
 
 use crate::format::Malformed;

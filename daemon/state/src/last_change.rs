@@ -3,8 +3,8 @@
 //! It follows from the history from the compaction mark on, which all nodes have, also after a snapshot from an older
 //! release. So it needs no row of its own.
 
+use kvd_storage_engine::{Direction, successor};
 use quorumkv_protocol::Version;
-use quorumkv_tables::{Direction, successor};
 
 use crate::format::{CHANGES, ChangeId};
 use crate::store::Store;

@@ -1,7 +1,7 @@
 //! The applied state of a replica: every committed entry up to some version, and nothing else
 //! (docs/design/storage.md).
 //!
-//! The state is in a [database](quorumkv_tables), so that the data may exceed memory. Only the latest entries are gathered in
+//! The state is in a [database](kvd_storage_engine), so that the data may exceed memory. Only the latest entries are gathered in
 //! memory (`recent`), a few megabytes. They go into the database in one atomic batch: the keys, the results
 //! of requests, the configuration, and the id of the last applied entry. Only a checkpoint makes them
 //! durable. After a crash, the database has the state after *some* earlier entry, and the log replays the
@@ -57,6 +57,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use kvd_storage_engine::{FileSystem, OsFileSystem};
 use parking_lot::{Mutex, RwLock};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -64,7 +65,6 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
-use quorumkv_tables::{FileSystem, OsFileSystem};
 
 pub use quorumkv_replica::Record;
 

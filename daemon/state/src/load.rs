@@ -1,8 +1,8 @@
 //! Fills a new database with the rows of a snapshot, a backup, or a state of an earlier format.
 
+use kvd_storage_engine::Step;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::EntryId;
-use quorumkv_tables::Step;
 
 use crate::error::ApplyError;
 use crate::format::META;

@@ -51,8 +51,8 @@ impl Options {
         self.cache_bytes / 4
     }
 
-    pub(crate) fn of_tables(&self) -> quorumkv_tables::Options {
-        quorumkv_tables::Options {
+    pub(crate) fn of_tables(&self) -> kvd_storage_engine::Options {
+        kvd_storage_engine::Options {
             keyspaces: &SCHEMAS,
             file_bytes: self.file_bytes,
             cache_bytes: self.block_cache_bytes(),

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use kvd_storage_engine::{Allowance, Backlog, Step};
 use quorumkv_protocol::Version;
-use quorumkv_tables::{Allowance, Backlog, Step};
 
 use crate::error::ApplyError;
 use crate::store::Store;

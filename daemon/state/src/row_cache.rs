@@ -4,11 +4,11 @@ use std::sync::Weak;
 
 use ahash::RandomState;
 use bytes::Bytes;
+use kvd_storage_engine::Address;
 use quick_cache::sync::Cache;
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::range::Projection;
-use quorumkv_tables::Address;
 
 use crate::Record;
 use crate::batch::{Change, Key, detached};

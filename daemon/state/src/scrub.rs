@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use quorumkv_tables::Error;
+use kvd_storage_engine::Error;
 
 use crate::store::Store;
 use crate::{Shared, State};

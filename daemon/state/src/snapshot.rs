@@ -16,9 +16,9 @@
 //! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kvd_storage_engine::{Access, Direction, Keyspace, Scan, successor};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_tables::{Access, Direction, Keyspace, Scan, successor};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{ChunkError, ReadError};

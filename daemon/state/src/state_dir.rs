@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kvd_storage_engine::{FileSystem, Lock};
 use quorumkv_mutants::mutant;
 use quorumkv_server::data_dir::is_system_entry;
-use quorumkv_tables::{FileSystem, Lock};
 
 use crate::error::OpenStateError;
 use crate::format::{OLDEST_NATIVE_VERSION, OLDEST_VERSION, VERSION};

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kvd::coordination::{Config, Coordinator, Event, HostPort, SessionState};
-use quorumkv_node::Tasks;
+use quorumkv_links::Tasks;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use zookeeper_client::Client;

@@ -1,6 +1,6 @@
 //! Bounds on memory that calls share.
 //!
-//! The pools of `quorumkv_node::budget` do not fit here. They grant a size that is known in advance, whereas a
+//! The pools of `quorumkv_links::budget` do not fit here. They grant a size that is known in advance, whereas a
 //! response grows while it is built: its charge must be able to grow, shrink and overdraw.
 
 use std::sync::Arc;

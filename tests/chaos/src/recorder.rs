@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
-use quorumkv_history::{Action, Operation, Outcome};
+use quorumkv_checker::{Action, Operation, Outcome};
 use serde::Serialize;
 
 /// The history so far, and when writes were last acknowledged.

@@ -5,8 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
-use quorumkv_history::transactional::Coverage;
-use quorumkv_history::{Checked, Operation};
+use quorumkv_checker::transactional::Coverage;
+use quorumkv_checker::{Checked, Operation};
 use serde::Serialize;
 
 use crate::faults::{Kind, Record};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::join_all;
+use quorumkv_checker::{Action, Checked, Operation, Outcome};
 use quorumkv_client::{Client, Consistency, ScanOptions};
-use quorumkv_history::{Action, Checked, Operation, Outcome};
 use quorumkv_tests::cluster::wait_until;
 
 use crate::clients::read;
@@ -195,10 +195,10 @@ fn unexplained<'a>(lost: &[&'a str], flipped: &[String]) -> Vec<&'a str> {
 /// # Errors
 /// The page cannot be written.
 pub(crate) fn check(operations: &[Operation], page: &Path) -> Result<Result<Checked, String>> {
-    match quorumkv_history::check(operations) {
+    match quorumkv_checker::check(operations) {
         Ok(checked) => Ok(Ok(checked)),
         Err(violation) => {
-            let html = quorumkv_history::html(&violation, operations);
+            let html = quorumkv_checker::html(&violation, operations);
             fs::write(page, html).with_context(|| format!("write {}", page.display()))?;
             Ok(Err(format!("{violation}\nThe timeline is in {}.", page.display())))
         }

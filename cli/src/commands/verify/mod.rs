@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
+use quorumkv_checker::{Action, Checked, Operation, Outcome, Stale, Violation, check, check_local, html};
 use quorumkv_client::{Client, Consistency, ErrorCode, Version};
-use quorumkv_history::{Action, Checked, Operation, Outcome, Stale, Violation, check, check_local, html};
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 

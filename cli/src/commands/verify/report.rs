@@ -5,7 +5,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use quorumkv_history::{Action, Operation, Outcome, Stale, Violation};
+use quorumkv_checker::{Action, Operation, Outcome, Stale, Violation};
 use serde::Serialize;
 
 use super::chaos::Faults;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorumkv_checker::transactional::{self, Anomaly, Coverage, History, Tolerance};
 use quorumkv_client::{Client, Op, RequestError, Txn};
-use quorumkv_history::transactional::{self, Anomaly, Coverage, History, Tolerance};
 use quorumkv_workload::{Settings, Workload};
 use serde::Serialize;
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorumkv_checker::{Action, Operation, Outcome};
 use quorumkv_client::{Client, Consistency, GetOptions, ReadError, Version, WriteError, Written};
-use quorumkv_history::{Action, Operation, Outcome};
 use tokio::time::{sleep, sleep_until};
 
 use crate::exit::Failure;

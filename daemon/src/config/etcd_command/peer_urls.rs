@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use quorumkv_etcd_data::{Directory, Paths};
+use kvd_etcd_files::{Directory, Paths};
 use quorumkv_files::create_directory;
 use quorumkv_server::data_dir::write_atomic;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use quorumkv_console::format::{duration, grouped};
+use quorumkv_web::format::{duration, grouped};
 
 use crate::console::reports::ClusterReport;
 use crate::console::traffic::{SAMPLES, Sample};

@@ -8,11 +8,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Extension;
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, duration, grouped, moment, size};
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets::stat;
 use quorumkv_protocol::access::Requirement;
 use quorumkv_protocol::client::{NodeRole, NodeStatus, Request};
+use quorumkv_web::format::{counted, duration, grouped, moment, size};
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets::stat;
 
 use super::client::ConsoleClient;
 use super::controls::Action;

@@ -11,13 +11,13 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use maud::{Markup, html};
 use percent_encoding::percent_decode;
-use quorumkv_console::format::{counted, grouped, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::{Link, Query, encode};
 use quorumkv_keys::bulk::{Action, Batch, Job, MAX_BATCH_BYTES, Summary};
 use quorumkv_keys::store::{Conflict, StoreError, StoreResult};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{Requirement, Right};
+use quorumkv_web::format::{counted, grouped, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::{Link, Query, encode};
 
 use super::{crumbs, fits_field, key_link, name, prefix_link};
 use crate::console::client::ConsoleClient;

@@ -6,13 +6,13 @@ use axum::response::Redirect;
 use bytes::Bytes;
 use maud::{Markup, html};
 use percent_encoding::percent_decode;
-use quorumkv_console::format::grouped;
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::encode;
 use quorumkv_keys::store::Conflict;
 use quorumkv_keys::versions::{lease_after_put_back, put_back, value_at};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::KeyValue;
+use quorumkv_web::format::grouped;
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::encode;
 
 use super::{difference, key_link, key_page};
 use crate::console::client::ConsoleClient;

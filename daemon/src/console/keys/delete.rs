@@ -5,9 +5,9 @@ use axum::http::StatusCode;
 use axum::response::Redirect;
 use bytes::Bytes;
 use maud::html;
-use quorumkv_console::frame::Live;
 use quorumkv_keys::versions::remove;
 use quorumkv_protocol::Version;
+use quorumkv_web::frame::Live;
 
 use super::value::excerpt;
 use super::{crumbs, key_link, name};

@@ -1,8 +1,8 @@
 //! The differences between two values, line by line.
 
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, size};
 use quorumkv_values::difference::{self, Change};
+use quorumkv_web::format::{counted, size};
 
 /// Larger values are not compared.
 const MAX_BYTES: usize = 64 << 10;

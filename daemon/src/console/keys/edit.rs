@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use axum::response::Redirect;
 use bytes::Bytes;
 use maud::{Markup, html};
-use quorumkv_console::format::size;
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::{Link, Query};
 use quorumkv_keys::versions::replace;
 use quorumkv_protocol::Version;
+use quorumkv_web::format::size;
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::{Link, Query};
 
 use super::notation::Notation;
 use super::value::MAX_SHOWN_BYTES;

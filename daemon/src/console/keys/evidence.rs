@@ -5,9 +5,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, duration, grouped};
-use quorumkv_console::frame::Live;
-use quorumkv_console::value::line;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{
     Consistency, Evidence, Failure, Got, Request, Response, Rule, Versioned, Witness,
@@ -16,6 +13,9 @@ use quorumkv_protocol::extension::AnyResponse;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_web::format::{counted, duration, grouped};
+use quorumkv_web::frame::Live;
+use quorumkv_web::value::line;
 
 use super::{key_link, key_page};
 use crate::console::client::{ConsoleClient, unexpected};

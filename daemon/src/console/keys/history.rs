@@ -2,14 +2,14 @@
 
 use axum::Extension;
 use maud::{Markup, html};
-use quorumkv_console::format::{grouped, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::widgets::pager;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::history::HistoryRequest;
 use quorumkv_protocol::watch::{Event, EventKind};
 use quorumkv_protocol::{Rejection, Version};
+use quorumkv_web::format::{grouped, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::widgets::pager;
 
 use super::{difference, key_link, key_page, value};
 use crate::console::client::{ConsoleClient, unexpected};

@@ -9,12 +9,12 @@ use axum::http::StatusCode;
 use bytes::Bytes;
 use maud::{Markup, html};
 use parking_lot::Mutex;
-use quorumkv_console::format::{counted, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::Query;
 use quorumkv_keys::bulk::{Batch, Life, MAX_BATCH_BYTES, MAX_IMPORTED_KEYS, Summary};
 use quorumkv_keys::formats::{self, Omissions, Options, Warn};
 use quorumkv_records::lines::{EXAMPLE, Lines};
+use quorumkv_web::format::{counted, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::Query;
 
 use super::bulk::{changed_notice, examples, lease_notices, overwrite_box};
 use super::{crumbs, fits_field, name, prefix_link};

@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvd_machine::KeyView;
+use kvd_state::{ReadError, View};
 use quorumkv_keys::tree::{end_of, folder_of, rest_of};
-use quorumkv_kv::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::{KeyValue, Order, Projection};
-use quorumkv_state::{ReadError, View};
 
 /// The maximum number of rows on a page.
 pub(super) const PAGE_ROWS: usize = 50;

@@ -16,11 +16,11 @@ pub(super) mod value;
 
 use bytes::Bytes;
 use maud::{Markup, html};
-use quorumkv_console::query::Link;
-use quorumkv_console::value::line;
-use quorumkv_console::widgets::tabs;
 use quorumkv_protocol::access::Scope;
 use quorumkv_values::kubernetes;
+use quorumkv_web::query::Link;
+use quorumkv_web::value::line;
+use quorumkv_web::widgets::tabs;
 
 use super::client::ConsoleClient;
 use super::page::Page;

@@ -4,11 +4,11 @@ use axum::Extension;
 use bytes::Bytes;
 use maud::{Markup, html};
 use percent_encoding::percent_decode;
-use quorumkv_console::format::{counted, grouped, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::encode;
-use quorumkv_console::widgets::{pager, search};
 use quorumkv_protocol::range::Span;
+use quorumkv_web::format::{counted, grouped, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::encode;
+use quorumkv_web::widgets::{pager, search};
 
 use super::listing::{self, Listing, PAGE_ROWS, Row};
 use super::{bulk, crumbs, key_link, name, prefix_link, preview, with_grants};

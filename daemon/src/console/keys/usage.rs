@@ -8,12 +8,12 @@ use axum::Extension;
 use axum::response::{IntoResponse, Redirect, Response};
 use bytes::Bytes;
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, grouped, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::widgets::tabs;
 use quorumkv_keys::usage::{ChangeSurvey, Ranking, SizeSurvey};
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::range::Span;
+use quorumkv_web::format::{counted, grouped, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::widgets::tabs;
 use tokio::sync::Mutex;
 
 use super::{crumbs, key_link, name, prefix_link, with_grants};

@@ -4,13 +4,13 @@ use axum::Extension;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use maud::{Markup, html};
-use quorumkv_console::format::{grouped, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::Link;
-use quorumkv_console::value::{Format, block};
-use quorumkv_console::widgets::stat;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_values::kubernetes::{self, Object};
+use quorumkv_web::format::{grouped, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::Link;
+use quorumkv_web::value::{Format, block};
+use quorumkv_web::widgets::stat;
 
 use super::{bulk, key_link, key_page};
 use crate::console::client::ConsoleClient;

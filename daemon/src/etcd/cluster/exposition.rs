@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::registry::Registry;
-use quorumkv_node::traffic::Durations;
+use quorumkv_links::traffic::Durations;
 use quorumkv_server::admin::register_process;
 
 use crate::metrics::seconds;

@@ -8,7 +8,7 @@ use quorumkv_etcd::messages::{
 use quorumkv_etcd::server::CallKind;
 use quorumkv_etcd::status::Code;
 use quorumkv_etcd::store::PortTraffic;
-use quorumkv_node::traffic::PeerTraffic;
+use quorumkv_links::traffic::PeerTraffic;
 use quorumkv_protocol::client::NodeRole;
 
 use super::exposition::Page;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use kvd_state::State;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{AccessTable, Identity, Proof, Stamp};
@@ -15,7 +16,6 @@ use quorumkv_protocol::client::Failure;
 use quorumkv_replica::Status;
 use quorumkv_secure::scram::{Hash, Verifier};
 use quorumkv_secure::{Caller, Mode, Security};
-use quorumkv_state::State;
 use tokio::time::timeout_at;
 
 use super::replies::failure_of;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::{Arc, LazyLock};
 
+use kvd_state::View;
 use parking_lot::{Mutex, MutexGuard};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{AccessTable, Actor, Denial, Proof, Requires, Right, Rights, Whoami};
@@ -13,7 +14,6 @@ use quorumkv_protocol::transaction::Transaction;
 use quorumkv_protocol::{ErrorCode, LeaseId, Version};
 use quorumkv_secure::scram::Hash;
 use quorumkv_secure::{Event, Mode, Record};
-use quorumkv_state::View;
 use tokio::sync::watch;
 
 use super::{Password, Principal, User, users_unknown};

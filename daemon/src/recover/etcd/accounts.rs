@@ -1,11 +1,11 @@
 //! etcd's users and roles as kvd's. A copy that would lose one of them is refused.
 
+use kvd_etcd_files::Auth;
 use quorumkv_etcd::messages::{
     AuthRoleGetRequest, AuthRoleListRequest, AuthUserGetRequest, AuthUserListRequest, AuthenticateRequest,
     Permission,
 };
 use quorumkv_etcd::status::{Code, Status};
-use quorumkv_etcd_data::Auth;
 use quorumkv_protocol::access::{Hidden, ROOT_ROLE, Record, Role, User};
 use quorumkv_protocol::{Limit, Rejection};
 use quorumkv_secure::scram::{Bcrypt, Verifier};

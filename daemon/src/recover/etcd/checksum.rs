@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use kvd_state::State;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::range::KeyValue;
-use quorumkv_state::State;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::mirror::Mirror;

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+use kvd_state::{State, Values};
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::{LeaseId, Version};
-use quorumkv_state::{State, Values};
 use tokio::time::{sleep, timeout};
 
 use super::accounts::Accounts;

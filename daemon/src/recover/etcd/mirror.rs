@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
+use kvd_state::State;
 use quorumkv_etcd::service::RequestLimits;
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation};
 use quorumkv_protocol::range::Projection;
 use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
-use quorumkv_state::State;
 
 use super::pages::{self, Scan};
 use super::source::Source;

@@ -22,8 +22,8 @@ use std::fmt::Arguments;
 use std::io::{self, Write};
 use std::time::SystemTime;
 
+use kvd_state::State;
 use quorumkv_protocol::history::Retention;
-use quorumkv_state::State;
 use tokio::runtime::Runtime;
 
 pub use error::EtcdError;

@@ -1,7 +1,7 @@
 //! kvd's users and roles as etcd's. A closed cluster stays closed, even if no password can be kept.
 
+use kvd_etcd_files::{Auth, Role, User};
 use quorumkv_etcd::messages::{Permission, UserAddOptions};
-use quorumkv_etcd_data::{Auth, Role, User};
 use quorumkv_protocol::access::{AccessTable, ROOT_ROLE};
 use quorumkv_secure::scram::Bcrypt;
 

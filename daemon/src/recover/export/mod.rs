@@ -6,10 +6,10 @@ mod sort;
 use std::io::{self, Write};
 use std::path::Path;
 
-use quorumkv_etcd_data::{self as etcd, Change, Layout, Metadata, SnapshotWriter};
+use kvd_etcd_files::{self as etcd, Change, Layout, Metadata, SnapshotWriter};
+use kvd_state::{KeyVersion, ReadError, View};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::range::KeyValue;
-use quorumkv_state::{KeyVersion, ReadError, View};
 use thiserror::Error;
 
 use sort::{Sorted, Sorter};
@@ -109,11 +109,11 @@ fn lease(Lease { id, ttl_ms, phase }: Lease) -> etcd::Lease {
 
 #[cfg(test)]
 mod tests {
-    use quorumkv_etcd_data::{Database, FileError};
+    use kvd_etcd_files::{Database, FileError};
+    use kvd_state::{Options, State};
     use quorumkv_protocol::history::{ClusterSettings, Retention};
     use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation};
     use quorumkv_protocol::{EntryId, Epoch, Version};
-    use quorumkv_state::{Options, State};
 
     use super::*;
 

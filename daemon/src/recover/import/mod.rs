@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use kvd_etcd_files::{self as etcd, Change, Database, Keys, Metadata};
+use kvd_machine::KeyView;
+use kvd_state::{Fill, State};
 use quorumkv_etcd::messages::{AlarmType, KeyValue};
 use quorumkv_etcd::service::RequestLimits;
-use quorumkv_etcd_data::{self as etcd, Change, Database, Keys, Metadata};
-use quorumkv_kv::KeyView;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation};
 use quorumkv_protocol::range::{Order, Projection, Span};
 use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
-use quorumkv_state::{Fill, State};
 
 use super::RecoverError;
 use super::etcd::accounts::Accounts;

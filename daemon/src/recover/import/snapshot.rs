@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use quorumkv_etcd_data::{Database, has_magic};
+use kvd_etcd_files::{Database, has_magic};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::access::Record;
 use quorumkv_protocol::history::Retention;

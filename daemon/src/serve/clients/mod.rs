@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use quorumkv_node::budget::{Budget, Charge};
-use quorumkv_node::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader, Writer};
+use quorumkv_links::budget::{Budget, Charge};
+use quorumkv_links::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader, Writer};
 use quorumkv_protocol::client::Response;
 use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvd_state::Need;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{Consistency, Got, Response, Versioned};
 use quorumkv_protocol::extension::ExtensionResponse;
-use quorumkv_state::Need;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use quorumkv_node::frames::{self, ConnectionError, Reader, Writer};
+use quorumkv_links::frames::{self, ConnectionError, Reader, Writer};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::{Failure, Request, Response};
 use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};

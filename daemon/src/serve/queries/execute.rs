@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorumkv_kv::{KeyView, ResponseBudget, query, read_range};
+use kvd_machine::{KeyView, ResponseBudget, query, read_range};
+use kvd_state::View;
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse, KeyItem, KeyPage};
 use quorumkv_protocol::history::HistoryStatus;
@@ -14,7 +15,6 @@ use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{Projection, RangePage, RangeRequest, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, TransactionResult};
 use quorumkv_protocol::{Rejection, Version};
-use quorumkv_state::View;
 
 use super::export::{access, export};
 use super::interrupt::Interruptible;

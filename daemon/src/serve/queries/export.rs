@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorumkv_kv::{ResponseBudget, read_range};
+use kvd_machine::{ResponseBudget, read_range};
+use kvd_state::{ReadError, View};
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::AccessRows;
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::range::{KeyValue, Order, RangeOptions, Span};
-use quorumkv_state::{ReadError, View};
 
 use super::ReadFailure;
 use crate::node::Node;
@@ -99,7 +99,7 @@ mod tests {
     use quorumkv_protocol::{EntryId, Epoch};
 
     use super::*;
-    use quorumkv_state::{Options, State};
+    use kvd_state::{Options, State};
 
     #[test]
     fn pages_show_one_moment_without_ending_leases_and_their_keys() {

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use quorumkv_kv::{KeyView, Visitor};
+use kvd_machine::{KeyView, Visitor};
+use kvd_state::View;
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_state::View;
 
 use super::ReadFailure;
 use crate::node::replies::{SHUTTING_DOWN, failure_of};

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorumkv_kv::EvaluationError;
+use kvd_machine::EvaluationError;
+use kvd_state::ReadError;
 use quorumkv_protocol::client::{Failure, Response};
 use quorumkv_protocol::export::ExportRequest;
 use quorumkv_protocol::extension::ExtensionResponse;
@@ -22,7 +23,6 @@ use quorumkv_protocol::lease::LeaseKeysRequest;
 use quorumkv_protocol::range::{Projection, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_protocol::{ErrorCode, Rejection};
-use quorumkv_state::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 

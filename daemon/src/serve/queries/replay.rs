@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorumkv_kv::replay_gets;
+use kvd_machine::replay_gets;
+use kvd_state::View;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::transaction::{Path, Step, Transaction};
-use quorumkv_state::View;
 
 use super::interrupt::Interruptible;
 use super::{MAX_INLINE_KEYS, ReadFailure, are_few_keys, blocking_slot, span_of_get};

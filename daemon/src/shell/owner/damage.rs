@@ -1,9 +1,9 @@
 //! Handles damage to the state, and computes the digests that detect divergence between replicas.
 
+use kvd_state::View;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{Damage, DigestTask, Input, Notice};
-use quorumkv_state::View;
 
 use super::Owner;
 use super::damage_reports::Report;

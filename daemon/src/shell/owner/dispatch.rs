@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorumkv_node::PeerEvent;
+use quorumkv_links::PeerEvent;
 use quorumkv_protocol::client::{Failure, NodeRole, Response};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, NodeId, Version};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_node::log::read_for_peer;
+use quorumkv_links::log::read_for_peer;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Member;

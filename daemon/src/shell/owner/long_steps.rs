@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use quorumkv_etcd::service::RequestLimits;
-use quorumkv_node::keepalive::{Keepalive, is_recipient};
+use quorumkv_links::keepalive::{Keepalive, is_recipient};
 use quorumkv_replica::Status;
 use tokio_util::sync::CancellationToken;
 

@@ -12,8 +12,8 @@ mod scaling;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_kv::Keyed;
-use quorumkv_node::Links;
+use kvd_machine::Keyed;
+use quorumkv_links::Links;
 use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Member;

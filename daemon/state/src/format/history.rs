@@ -1,8 +1,8 @@
 //! The keys of `past`, and the rows of `changes`.
 
 use bytes::{Buf, BufMut, Bytes};
+use kvd_storage_engine::Interval;
 use quorumkv_protocol::{Limit, Version};
-use quorumkv_tables::Interval;
 
 use super::{Malformed, NUMBER, take};
 

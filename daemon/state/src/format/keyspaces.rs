@@ -1,8 +1,8 @@
 //! The keyspaces, and the note that describes their content.
 
 use bytes::Bytes;
+use kvd_storage_engine::{Expiry, Keyspace, Schema};
 use quorumkv_protocol::EntryId;
-use quorumkv_tables::{Expiry, Keyspace, Schema};
 
 use super::{DataRow, Malformed, id_bytes, split_id};
 use crate::ledger::Ledger;

@@ -11,9 +11,9 @@
 //! | not 0x01 | the value |
 
 use bytes::{BufMut, Bytes};
+use kvd_storage_engine::Address;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
-use quorumkv_tables::Address;
 
 use super::Malformed;
 use super::record::{has_updates, record_length};

@@ -1,10 +1,10 @@
 use bytes::Bytes;
+use kvd_storage_engine::Address;
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::LeasePhase;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_tables::Address;
 
 use super::*;
 use crate::Record;

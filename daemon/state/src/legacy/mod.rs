@@ -13,7 +13,7 @@ pub(crate) mod value_files;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_tables::{Direction, Keyspace};
+use kvd_storage_engine::{Direction, Keyspace};
 
 pub use error::LegacyError;
 use source::Source;

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Database, Guard, KeyspaceCreateOptions};
+use kvd_storage_engine::Keyspace;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_server::open_files::file_limit;
-use quorumkv_tables::Keyspace;
 
 use super::foreign_files::{HiddenFiles, is_number};
 use super::{journal, value_files};

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use kvd_storage_engine::{self as tables, Access, Edit};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::RowChange;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::{EntryId, Version};
-use quorumkv_tables::{self as tables, Access, Edit};
 
 use super::{REQUESTS_INTACT, RowWriter, Store};
 use crate::batch::Batch;

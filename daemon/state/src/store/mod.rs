@@ -11,6 +11,7 @@ use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
 use bytes::Bytes;
+use kvd_storage_engine::{self as tables, Database, Direction, Usage};
 use parking_lot::{Mutex, MutexGuard};
 use quorumkv_protocol::access::{AccessTable, Row as AccessRow};
 use quorumkv_protocol::history::ClusterSettings;
@@ -18,7 +19,6 @@ use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
 use quorumkv_protocol::{EntryId, RequestId, Version};
 use quorumkv_replica::requests::{RequestStatus, Requests};
-use quorumkv_tables::{self as tables, Database, Direction, Usage};
 
 pub(crate) use rows::RowWriter;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvd_storage_engine::{Access, Snapshot};
 use quorumkv_protocol::Version;
-use quorumkv_tables::{Access, Snapshot};
 
 use super::Store;
 use crate::Record;

@@ -3,9 +3,9 @@
 //! Each value in the value log is owned by one row: first in `data`, and then in `past` if the history keeps it. It is
 //! released by the commit that replaces it without history, or by the merge that drops its expired row.
 
+use kvd_storage_engine::{self as tables, Address, Edit};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
-use quorumkv_tables::{self as tables, Address, Edit};
 
 use crate::Record;
 use crate::batch::{Change, KeyChanges};

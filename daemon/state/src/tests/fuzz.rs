@@ -1,13 +1,13 @@
 //! Arbitrary bytes into what is stored and into the chunks of snapshots.
 
 use bytes::Bytes;
+use kvd_storage_engine::Address;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{KeyMeta, Outcome};
 use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
 use quorumkv_replica::requests::Row;
-use quorumkv_tables::Address;
 
 use super::access::user_row;
 use super::encoded::{change_value, record_value, stored_row};

@@ -1,11 +1,11 @@
 //! History and leases: against the model of all versions, and the space that they take.
 
 use fastrand::Rng;
+use kvd_storage_engine::{Allowance, Direction, Step};
 use quorumkv_protocol::Rejection;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::Control;
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_tables::{Allowance, Direction, Step};
 use tempfile::tempdir;
 
 use super::damage::digests;

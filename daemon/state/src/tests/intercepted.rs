@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use quorumkv_tables::{File, FileSystem, Lock, OsFileSystem};
+use kvd_storage_engine::{File, FileSystem, Lock, OsFileSystem};
 
 use crate::{OpenStateError, Options, State};
 

@@ -66,7 +66,7 @@ fn open_with(dir: &Path, options: Options) -> State {
 /// Does all maintenance that is due at a pace, and a checkpoint.
 fn settle(state: &State, pace: Pace) {
     let step = || state.shared.maintain(&state.store(), pace).expect("maintain");
-    assert!((0..10_000).any(|_| step() == quorumkv_tables::Step::Done), "maintenance never ends");
+    assert!((0..10_000).any(|_| step() == kvd_storage_engine::Step::Done), "maintenance never ends");
     state.persist_stored().expect("a checkpoint");
 }
 

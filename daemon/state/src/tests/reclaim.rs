@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumkv_tables::{Access, Backlog, Step};
+use kvd_storage_engine::{Access, Backlog, Step};
 use tempfile::{TempDir, tempdir};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Scans over many deleted keys.
 
-use quorumkv_tables::Direction;
+use kvd_storage_engine::Direction;
 use tempfile::tempdir;
 
 use super::*;

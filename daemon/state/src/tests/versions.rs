@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use fastrand::Rng;
-use quorumkv_kv::KeyView;
+use kvd_machine::KeyView;
 use quorumkv_protocol::history::{ClusterSettings, HistoryRequest, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Control, KeyMeta};

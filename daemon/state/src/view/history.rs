@@ -1,11 +1,11 @@
 //! Reads the history as changes: those after a version, and those of one key.
 
 use bytes::Bytes;
-use quorumkv_kv::{EvaluationError, ResponseBudget};
+use kvd_machine::{EvaluationError, ResponseBudget};
+use kvd_storage_engine::Direction;
 use quorumkv_protocol::history::{HistoryPage, HistoryRequest};
 use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{Rejection, Version};
-use quorumkv_tables::Direction;
 
 use super::stored::PastRow;
 use super::{Values, View};

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use kvd_storage_engine::{self as tables, Access};
 use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::range::Order;
-use quorumkv_tables::{self as tables, Access};
 
 use super::View;
 use super::overlay::{Layer, overlay};

@@ -24,11 +24,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorumkv_kv::{KeyView, Visitor};
+use kvd_machine::{KeyView, Visitor};
+use kvd_storage_engine::{Access, Direction, Interval, Keyspace, Scan, Snapshot, successor};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{EntryId, Rejection, Version};
-use quorumkv_tables::{Access, Direction, Interval, Keyspace, Scan, Snapshot, successor};
 
 pub use history::HistoryError;
 pub use page::Page;

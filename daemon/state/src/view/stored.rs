@@ -7,9 +7,9 @@ use std::iter::Peekable;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use kvd_storage_engine::{Access, Direction, Interval, successor};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::Order;
-use quorumkv_tables::{Access, Direction, Interval, successor};
 
 use super::overlay::overlay;
 use super::{Keys, Sources};

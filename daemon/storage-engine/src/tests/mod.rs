@@ -1,4 +1,4 @@
-//! Tests of the engine on a working disk. Those with crashes and failing operations are in `quorumkv-state`.
+//! Tests of the engine on a working disk. Those with crashes and failing operations are in `kvd-state`.
 
 mod bounds;
 mod formats;

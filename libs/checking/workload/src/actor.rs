@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use quorumkv_checker::transactional::{Call, Reply, Step, Transaction};
 use quorumkv_client::Client;
-use quorumkv_history::transactional::{Call, Reply, Step, Transaction};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorumkv_history::transactional::{Event, ReadPoint, Reply, Span, Transaction};
+use quorumkv_checker::transactional::{Event, ReadPoint, Reply, Span, Transaction};
 
 /// One client's access to the cluster through some protocol.
 ///

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorumkv_checker::transactional::Period;
 use quorumkv_client::{NodeRole, NodeStatus};
-use quorumkv_history::transactional::Period;
 use tokio::time::sleep;
 
 use crate::actor::Actor;

@@ -2,11 +2,11 @@
 //! prefix.
 
 use bytes::Bytes;
-use quorumkv_client as kvd;
-use quorumkv_client::{Certainty, LeaseId, Op, Rejection, RequestError, Txn, Version};
-use quorumkv_history::transactional::{
+use quorumkv_checker::transactional::{
     Comparison, Event, Field, Item, ReadPoint, Reply, Span, Step, Test, Transaction,
 };
+use quorumkv_client as kvd;
+use quorumkv_client::{Certainty, LeaseId, Op, Rejection, RequestError, Txn, Version};
 
 pub(crate) const DATA: &str = "data/";
 pub(crate) const LEASED: &str = "leased/";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumkv_history::transactional::{Call, Comparison, Field, Reply, Test, Transaction};
+use quorumkv_checker::transactional::{Call, Comparison, Field, Reply, Test, Transaction};
 
 use crate::actor::Actor;
 use crate::keyspace::LEASED;

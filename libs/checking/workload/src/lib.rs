@@ -1,5 +1,5 @@
 //! Clients that run transactions, watches, leases and a fenced lock against a cluster, and record a history for
-//! [`quorumkv_history::transactional`]. `kvctl verify` and the chaos test share them.
+//! [`quorumkv_checker::transactional`]. `kvctl verify` and the chaos test share them.
 //!
 //! The workload changes no setting of the cluster, but its first write enables protocol version 4. It writes
 //! only below its prefix, and leaves those keys to the caller. Its leases expire within seconds. However short
@@ -26,8 +26,8 @@ mod watches;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_checker::transactional::{History, Span};
 use quorumkv_client::Client;
-use quorumkv_history::transactional::{History, Span};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumkv_history::transactional::{Call, Reply};
+use quorumkv_checker::transactional::{Call, Reply};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

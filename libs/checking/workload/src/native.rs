@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorumkv_checker::transactional::{Event, ReadPoint, Reply, Span, Transaction};
 use quorumkv_client::{
     Client, LeaseId, Lock, Op, Rejection, RequestError, Session, Test, Txn, Version, Watch,
 };
-use quorumkv_history::transactional::{Event, ReadPoint, Reply, Span, Transaction};
 
 use crate::api::{Api, Contender, Deliveries, WatchError};
 use crate::keyspace::{Keyspace, committed, read_point, refused};

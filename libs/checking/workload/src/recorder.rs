@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use quorumkv_history::transactional::{Batch, Call, Event, History, Period, Reply, Request, Watch};
+use quorumkv_checker::transactional::{Batch, Call, Event, History, Period, Reply, Request, Watch};
 
 pub(crate) struct Recorder {
     begun: Instant,

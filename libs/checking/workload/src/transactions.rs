@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_history::transactional::{
+use quorumkv_checker::transactional::{
     Call, Comparison, Field, Item, ReadPoint, Reply, Span, Step, Test, Transaction,
 };
 

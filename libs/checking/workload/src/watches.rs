@@ -1,7 +1,7 @@
 //! Clients that watch keys. The client library resumes a watch when its node fails; these clients also end their
 //! watches now and then, and resume them from the last bookmark.
 
-use quorumkv_history::transactional::{Span, Watch};
+use quorumkv_checker::transactional::{Span, Watch};
 use tokio::time::sleep;
 
 use crate::actor::{Actor, RETRY_PAUSE};

@@ -116,7 +116,7 @@ pub(crate) async fn admit_by_policy(
     } else {
         // Only the stated address can tell which name a wildcard stands for.
         let stated = claim.address.filter(|address| names(certificate, address));
-        let stated = stated.and_then(|address| Some(quorumkv_connect::split(address).ok()?.0));
+        let stated = stated.and_then(|address| Some(quorumkv_net::split(address).ok()?.0));
         from.is_loopback()
             || from == to.to_canonical()
             || certificate.names_host(&from.to_string())
@@ -143,5 +143,5 @@ async fn any_resolves_to(mut hosts: Vec<String>, address: IpAddr) -> bool {
 }
 
 fn names(certificate: &Certificate, address: &str) -> bool {
-    quorumkv_connect::split(address).is_ok_and(|(host, _)| certificate.names_host(host))
+    quorumkv_net::split(address).is_ok_and(|(host, _)| certificate.names_host(host))
 }

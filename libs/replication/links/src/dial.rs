@@ -43,8 +43,8 @@ impl Dialer {
         frame_limit: u32,
     ) -> Result<Opened, ConnectionError> {
         let connecting = async {
-            let (host, _) = quorumkv_connect::split(address)?;
-            let stream = self.security.connect(host, || quorumkv_connect::connect(address)).await?;
+            let (host, _) = quorumkv_net::split(address)?;
+            let stream = self.security.connect(host, || quorumkv_net::connect(address)).await?;
             match self.credentials.as_ref().filter(|_| stream.is_tls()) {
                 Some(credentials) => {
                     greet(stream, &hello.clone().with_credentials(credentials), frame_limit).await

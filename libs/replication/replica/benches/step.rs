@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use quorumkv_kv::{KeyView, Keyed, StateView, Visitor};
+use kvd_machine::{KeyView, Keyed, StateView, Visitor};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::history::ClusterSettings;

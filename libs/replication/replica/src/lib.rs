@@ -13,7 +13,7 @@
 //! 3. Any node answers reads, by asking a quorum what it holds: `reads`, and `samples` on the other side.
 //! 4. A replica that is far behind fetches entries or a snapshot: `pull`.
 //!
-//! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is in `quorumkv-kv`.
+//! Only the replica's [`Machine`] knows the meaning of entries. That of kvd is in `kvd-machine`.
 //!
 //! Each role, and each task that is independent of the role, is a separate type. It borrows the shared `core`
 //! and can change nothing else; only `replica` knows all of them. ARCHITECTURE.md describes each file.

@@ -80,7 +80,7 @@ pub(crate) async fn fetch_replicas(pod: &PodName) -> Result<u8, ApiError> {
     let headers =
         [("authorization", bearer.as_str()), ("accept", "application/json"), ("user-agent", "quorumkv")];
     let exchange = async {
-        let stream = quorumkv_connect::connect_to_service(&host, port).await?;
+        let stream = quorumkv_net::connect_to_service(&host, port).await?;
         let stream = tls.handshake(stream, &host, &[]).await?;
         http_client::get(stream, &authority, &path, &headers, MAX_RESPONSE_BYTES).await
     };

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::process::{ExitCode, Termination};
 
 use clap::{ArgMatches, Command, Parser};
-use quorumkv_manual::paths;
+use quorumkv_args::paths;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::logging;

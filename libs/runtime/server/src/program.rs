@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 use futures::future::BoxFuture;
-use quorumkv_manual::ManualCommand;
+use quorumkv_args::ManualCommand;
 
 use crate::build_info::{COMMIT, VERSION};
 use crate::command_line::{arguments, fail, invalid_setting, print_result};

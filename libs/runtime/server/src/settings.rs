@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command};
-use quorumkv_manual::paths::{self, PathError};
+use quorumkv_args::paths::{self, PathError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use thiserror::Error;

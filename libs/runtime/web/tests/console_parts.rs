@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use axum::http::Request;
 use axum::response::IntoResponse;
-use quorumkv_console::format::{duration, grouped, moment, size};
-use quorumkv_console::guard::{self, Refusal};
-use quorumkv_console::query::{Link, Query};
-use quorumkv_console::value::{self, Format};
 use quorumkv_values::json;
+use quorumkv_web::format::{duration, grouped, moment, size};
+use quorumkv_web::guard::{self, Refusal};
+use quorumkv_web::query::{Link, Query};
+use quorumkv_web::value::{self, Format};
 
 fn check(method: &str, headers: &[(&str, &str)]) -> Result<(), Refusal> {
     let start = Request::builder().method(method);

@@ -115,7 +115,7 @@ impl Servers {
     fn new(config: &Config) -> Self {
         let mut names = config.connect.servers().to_vec();
         // The first server that answers ends the attempts, and the others may be needed when lookups fail.
-        names.iter().for_each(|name| quorumkv_connect::prefetch(&name.to_string()));
+        names.iter().for_each(|name| quorumkv_net::prefetch(&name.to_string()));
         names.shuffle(&mut rand::rng());
         let servers = (0..).zip(names).map(|(turn, name)| {
             let (host, name) = (name.host().to_owned(), name.to_string());
@@ -140,8 +140,8 @@ fn probe(server: Server, pause: Duration) -> BoxFuture<'static, Probed> {
     Box::pin(async move {
         sleep(pause).await;
         let connect = async {
-            let (host, port) = quorumkv_connect::split(&server.name)?;
-            quorumkv_connect::connect_to_service(host, port).await
+            let (host, port) = quorumkv_net::split(&server.name)?;
+            quorumkv_net::connect_to_service(host, port).await
         };
         let connected = timeout(ACCEPT_TIMEOUT, connect).await;
         let silent = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));

@@ -26,10 +26,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use axum::{Extension, Router};
 use futures::stream::unfold;
-use quorumkv_console::query::Query;
-use quorumkv_console::{assets, guard};
 use quorumkv_server::admin::HttpPeer;
 use quorumkv_server::listener::Listener;
+use quorumkv_web::query::Query;
+use quorumkv_web::{assets, guard};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -106,7 +106,7 @@ impl Connector {
     /// The broker did not respond, or refused the connection ([`is_refusal`]).
     pub async fn connect(&self, address: &str) -> io::Result<Stream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let dial = || quorumkv_connect::connect(address);
+        let dial = || quorumkv_net::connect(address);
         match self {
             Self::Broker(security) => security.connect(host, dial).await,
             Self::Client { tls, login } => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumkv_node::Dialer;
+use quorumkv_links::Dialer;
 use quorumkv_protocol::ClusterId;
 use quorumkv_scaling::Pod;
 use quorumkv_server::Tasks;
@@ -53,7 +53,7 @@ pub(super) async fn join(
     attempt: &Attempt,
 ) -> Result<Option<Discovery>, StartError> {
     let Attempt { tasks, stopping, .. } = attempt;
-    quorumkv_connect::persist_in(data_dir.path().join(quorumkv_connect::ADDRESSES_FILE));
+    quorumkv_net::persist_in(data_dir.path().join(quorumkv_net::ADDRESSES_FILE));
     let listener = Listener::bind(config.host, cluster.peer_port)?;
     let port = listener.address().port();
     let peer_host = cluster.peer_host.as_ref().unwrap_or(&me.host);

@@ -22,7 +22,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorumkv_node::log::OpenLogError;
+use quorumkv_links::log::OpenLogError;
 use quorumkv_scaling::Pod;
 use quorumkv_secure::{Mode, Security};
 use quorumkv_server::listener::{Connection, ConnectionLimit, ListenError, Listener};

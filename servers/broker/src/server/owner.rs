@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_driver::Driver;
-use quorumkv_node::log::LogOptions;
-use quorumkv_node::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes};
+use quorumkv_links::log::LogOptions;
+use quorumkv_links::{AddressBook, LogWriter, PeerEvent, Peers, ReplicaHost, Routes};
 use quorumkv_protocol::ClusterId;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::{self as replica, Intake, PersistId};

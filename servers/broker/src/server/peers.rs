@@ -1,8 +1,8 @@
 //! The port for other brokers.
 
-use quorumkv_node::frames::ConnectionError;
-use quorumkv_node::handshake::{self, Handshake, LocalIdentity, MAX_PEER_CONNECTIONS, PeerHandler};
-use quorumkv_node::{AddressBook, PeerEvent, Peers};
+use quorumkv_links::frames::ConnectionError;
+use quorumkv_links::handshake::{self, Handshake, LocalIdentity, MAX_PEER_CONNECTIONS, PeerHandler};
+use quorumkv_links::{AddressBook, PeerEvent, Peers};
 use quorumkv_protocol::hello::Role;
 use quorumkv_protocol::{ClusterId, ErrorCode, Version};
 use quorumkv_secure::Security;

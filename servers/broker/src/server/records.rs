@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_node::starts::Starts;
+use quorumkv_links::starts::Starts;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_zookeeper::{OperationError, Session};

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `brokers/ids/<number>` | ephemeral: where clients and other brokers reach this one, in Kafka's form with additions |
 //! | `brokers/members` | the cluster's id, its first members, and its present voters |
-//! | `brokers/starts/<node>` | a broker's [start counter](quorumkv_node::starts) |
+//! | `brokers/starts/<node>` | a broker's [start counter](quorumkv_links::starts) |
 //!
 //! Only the first start depends on it. Afterwards the members are in the log, and while the registry is
 //! unavailable a broker uses the last list that it read.
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_node::starts::{COUNT_INTERVAL, MAX_STOP_DELAY, StartVerdict, Starts, StartsFile};
+use quorumkv_links::starts::{COUNT_INTERVAL, MAX_STOP_DELAY, StartVerdict, Starts, StartsFile};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_secure::{Mode, Security};

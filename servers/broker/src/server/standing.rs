@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorumkv_node::starts::Starts;
+use quorumkv_links::starts::Starts;
 use quorumkv_protocol::NodeId;
 
 use super::registry::Registration;

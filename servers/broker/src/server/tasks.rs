@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_node::snapshots::{Snapshots, Unavailable};
+use quorumkv_links::snapshots::{Snapshots, Unavailable};
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId};
 
@@ -23,7 +23,7 @@ const CREATE_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The `Metadata` version used to auto-create topics.
 const METADATA_VERSION: i16 = 4;
 
-pub(super) type TaskResult = quorumkv_node::snapshots::TaskResult<Change, ()>;
+pub(super) type TaskResult = quorumkv_links::snapshots::TaskResult<Change, ()>;
 
 /// The data directory and the store, between which a checkpoint is divided.
 pub(super) struct Transfer(pub(super) PathBuf, pub(super) Arc<Store>);

@@ -16,7 +16,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorumkv_node::starts::StartsFile;
+use quorumkv_links::starts::StartsFile;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir, io_error};

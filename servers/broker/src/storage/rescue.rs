@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io;
 use std::sync::Arc;
 
-use quorumkv_node::LogWriter;
-use quorumkv_node::log::{LogOptions, OpenLogError};
+use quorumkv_links::LogWriter;
+use quorumkv_links::log::{LogOptions, OpenLogError};
 use quorumkv_protocol::entry::Body;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, EntryId, Epoch};

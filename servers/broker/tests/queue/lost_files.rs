@@ -8,8 +8,8 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use quorumkv_broker::core::log::Change;
 use quorumkv_broker::storage::checkpoint::Checkpoint;
-use quorumkv_node::LogWriter;
-use quorumkv_node::log::LogOptions;
+use quorumkv_links::LogWriter;
+use quorumkv_links::log::LogOptions;
 use quorumkv_tests::brokerd::Cluster;
 use quorumkv_tests::brokerd::goals::{all_list, match_of, play};
 

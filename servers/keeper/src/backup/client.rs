@@ -124,8 +124,8 @@ impl Client {
 }
 
 async fn dial(address: &str, tls: Option<&ClientTls>) -> io::Result<Stream> {
-    let (host, port) = quorumkv_connect::split(address)?;
-    let stream = quorumkv_connect::connect_to(host, port).await?;
+    let (host, port) = quorumkv_net::split(address)?;
+    let stream = quorumkv_net::connect_to(host, port).await?;
     match tls {
         Some(tls) => tls.handshake(stream, host, &[]).await,
         None => Ok(stream.into()),

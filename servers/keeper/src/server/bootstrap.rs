@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::Dialer;
-use quorumkv_node::frames::{ConnectionError, HELLO_TIMEOUT};
+use quorumkv_links::Dialer;
+use quorumkv_links::frames::{ConnectionError, HELLO_TIMEOUT};
 use tokio::time::sleep;
 
 use super::peers::{self, LocalServer};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use quorumkv_node::budget::Pool;
+use quorumkv_links::budget::Pool;
 use quorumkv_secure::{Mode, PLAIN_REFUSED, Security};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};

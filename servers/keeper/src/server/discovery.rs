@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::{Dialer, Peers};
+use quorumkv_links::{Dialer, Peers};
 use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::sync::mpsc;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorumkv_node::Peers;
-use quorumkv_node::frames::{self, ConnectionError, Reader, Writer};
+use quorumkv_links::Peers;
+use quorumkv_links::frames::{self, ConnectionError, Reader, Writer};
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;

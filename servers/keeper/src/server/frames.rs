@@ -10,7 +10,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorumkv_node::budget::{Charge, Pool, UNIT_BYTES};
+use quorumkv_links::budget::{Charge, Pool, UNIT_BYTES};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 

@@ -84,7 +84,7 @@ async fn resolve_own<F: Future<Output = BTreeSet<IpAddr>>>(
 }
 
 async fn resolve(server: &Address) -> BTreeSet<IpAddr> {
-    let found = timeout(LOOKUP_TIMEOUT, quorumkv_connect::resolve(&server.peer_address())).await;
+    let found = timeout(LOOKUP_TIMEOUT, quorumkv_net::resolve(&server.peer_address())).await;
     found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorumkv_driver::Driver;
-use quorumkv_node::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
-use quorumkv_node::{AddressBook, Dialer, Peers, ReplicaHost, Routes, Tasks};
+use quorumkv_links::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
+use quorumkv_links::{AddressBook, Dialer, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::PersistId;
 use tokio::sync::{mpsc, watch};
@@ -137,7 +137,7 @@ async fn listen(config: &Config, list: &ensemble::Config, port: &PeerPort) -> Re
 /// Lets the servers that a survivor without a list has left behind learn that they are superseded.
 async fn listen_at_former_address(config: Config, port: PeerPort) {
     let Some(address) = port.local.situation().provenance.former_address else { return };
-    let Ok((host, number)) = quorumkv_connect::split(&address) else { return };
+    let Ok((host, number)) = quorumkv_net::split(&address) else { return };
     let list =
         ensemble::Config { server: 0, servers: Servers([(0, Address::participant(0, host, number))].into()) };
     if let Err(error) = listen(&config, &list, &port).await {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::{Dialer, Tasks};
+use quorumkv_links::{Dialer, Tasks};
 use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::sync::mpsc;
 

@@ -61,7 +61,7 @@ pub use self::tls::{TlsConfig, TlsError};
 pub use self::{TlsConfig as Secure, UnknownWord as NoWord};
 
 /// An event from other servers, for the replica.
-type PeerEvent = quorumkv_node::PeerEvent<crate::core::txn::LoggedTxn>;
+type PeerEvent = quorumkv_links::PeerEvent<crate::core::txn::LoggedTxn>;
 
 /// Why a server cannot start.
 #[derive(Debug, Error)]

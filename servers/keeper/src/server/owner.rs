@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_node::ReplicaHost;
-use quorumkv_node::budget::Charge;
+use quorumkv_links::ReplicaHost;
+use quorumkv_links::budget::Charge;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica::{self as replica, Intake, PersistId};
 use quorumkv_scaling::Pod;

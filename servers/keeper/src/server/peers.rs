@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorumkv_node::frames::{self, ConnectionError, HELLO_TIMEOUT, Reader, Writer};
-use quorumkv_node::handshake::{Handshake, LocalIdentity, PeerHandler};
-use quorumkv_node::{AddressBook, Dialer, Peers};
+use quorumkv_links::frames::{self, ConnectionError, HELLO_TIMEOUT, Reader, Writer};
+use quorumkv_links::handshake::{Handshake, LocalIdentity, PeerHandler};
+use quorumkv_links::{AddressBook, Dialer, Peers};
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ErrorCode, Version};

@@ -119,7 +119,7 @@ impl Run {
         }
         if config.ensemble.is_some() {
             // Older builds refuse unknown files in the data directory, but not in the log's folder.
-            quorumkv_connect::persist_in(config.data_dir.join("log").join(quorumkv_connect::ADDRESSES_FILE));
+            quorumkv_net::persist_in(config.data_dir.join("log").join(quorumkv_net::ADDRESSES_FILE));
         }
         let probed = may_wait_for_others(config).then(|| config.four_letter_words.clone());
         let joining = async {

@@ -1,4 +1,4 @@
-//! Keeps the [start counters](quorumkv_node::starts) of an ensemble, whose servers are each other's witnesses.
+//! Keeps the [start counters](quorumkv_links::starts) of an ensemble, whose servers are each other's witnesses.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorumkv_node::Dialer;
-use quorumkv_node::starts::{COUNT_INTERVAL, MAX_STOP_DELAY};
+use quorumkv_links::Dialer;
+use quorumkv_links::starts::{COUNT_INTERVAL, MAX_STOP_DELAY};
 use quorumkv_server::data_dir::write_atomic;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};

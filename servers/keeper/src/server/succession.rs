@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::Dialer;
-use quorumkv_node::frames::HELLO_TIMEOUT;
+use quorumkv_links::Dialer;
+use quorumkv_links::frames::HELLO_TIMEOUT;
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::{INTERVAL, REPORT_INTERVAL};

@@ -5,7 +5,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorumkv_node::snapshots::{Snapshots, Unavailable};
+use quorumkv_links::snapshots::{Snapshots, Unavailable};
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId};
 
@@ -13,7 +13,7 @@ use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
 use crate::storage::{SnapshotMeta, SnapshotReceiver, SnapshotSource};
 
-pub(super) type TaskResult = quorumkv_node::snapshots::TaskResult<LoggedTxn, Box<(State, SnapshotMeta)>>;
+pub(super) type TaskResult = quorumkv_links::snapshots::TaskResult<LoggedTxn, Box<(State, SnapshotMeta)>>;
 
 /// A snapshot that was not read for this long is released, because it may be the last use of its file.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);

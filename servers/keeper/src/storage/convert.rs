@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use quorumkv_node::log::mark;
+use quorumkv_links::log::mark;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 use quorumkv_wal as wal;

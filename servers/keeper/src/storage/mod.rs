@@ -36,8 +36,8 @@ mod transfer;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorumkv_node::log::{OnFailure, OpenLogError, Synced};
-use quorumkv_node::{LogWriter, Routes};
+use quorumkv_links::log::{OnFailure, OpenLogError, Synced};
+use quorumkv_links::{LogWriter, Routes};
 use quorumkv_protocol::EntryId;
 use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered, footprint};
 use quorumkv_wal as wal;

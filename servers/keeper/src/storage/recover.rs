@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorumkv_node::log::{LogOptions, OpenLogError, Synced, entry_id, read_entries};
-use quorumkv_node::{LogWriter, Routes};
+use quorumkv_links::log::{LogOptions, OpenLogError, Synced, entry_id, read_entries};
+use quorumkv_links::{LogWriter, Routes};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Version};

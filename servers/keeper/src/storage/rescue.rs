@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use quorumkv_node::log::{entry_id, read_entries};
+use quorumkv_links::log::{entry_id, read_entries};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, EntryId};
 use quorumkv_wal as wal;

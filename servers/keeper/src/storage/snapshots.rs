@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::EntryId;
 
 use super::snapshot::{self, SnapshotError, SnapshotMeta};
-use quorumkv_node::log::OnFailure;
+use quorumkv_links::log::OnFailure;
 
 use super::Options;
 use crate::core::state::State;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumkv_keeper::core::ensemble::Introduction;
-use quorumkv_node::{Dialer, frames};
+use quorumkv_links::{Dialer, frames};
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};

@@ -6,7 +6,7 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
-use quorumkv_connect::{ADDRESSES_FILE, is_name, persist_in};
+use quorumkv_net::{ADDRESSES_FILE, is_name, persist_in};
 
 use crate::server::{Config, DatabaseLocation};
 

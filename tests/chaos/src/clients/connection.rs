@@ -1,7 +1,7 @@
 //! Executes an operation on a single key, through either port.
 
+use quorumkv_checker::{Action, Outcome};
 use quorumkv_client::{Client, Outcome as Written, Version, WriteError};
-use quorumkv_history::{Action, Outcome};
 
 use crate::etcd::EtcdApi;
 use crate::padding::{padded, without_padding};

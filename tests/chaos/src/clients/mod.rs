@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
-use quorumkv_history::{Action, Operation, Outcome};
+use quorumkv_checker::{Action, Operation, Outcome};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorumkv_checker::transactional::{ReadPoint, Reply, Span, Step, Transaction};
 use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, RangeRequest, ResponseHeader, Rpc,
 };
 use quorumkv_etcd::status::{Code, Status};
-use quorumkv_history::transactional::{ReadPoint, Reply, Span, Step, Transaction};
 use quorumkv_workload::{Api, Contender, Deliveries, WatchError};
 use tokio::sync::Mutex;
 use tokio::time::timeout;

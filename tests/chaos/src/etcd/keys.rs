@@ -1,11 +1,11 @@
 //! Operations on single keys. A key's `mod_revision` is its native version, so both ports share one history.
 
+use quorumkv_checker::transactional::Reply;
+use quorumkv_checker::{Action, Outcome};
 use quorumkv_etcd::messages::response_op::Response;
 use quorumkv_etcd::messages::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
 };
-use quorumkv_history::transactional::Reply;
-use quorumkv_history::{Action, Outcome};
 
 use super::{EtcdApi, translate};
 use crate::padding::{padded, without_padding};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorumkv_checker::transactional::Reply;
 use quorumkv_etcd::messages::compare::{CompareTarget, TargetUnion};
 use quorumkv_etcd::messages::{Compare, LockRequest, PutRequest, RangeRequest, TxnRequest, UnlockRequest};
-use quorumkv_history::transactional::Reply;
 use quorumkv_workload::{Api, Contender};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;

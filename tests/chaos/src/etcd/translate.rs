@@ -1,6 +1,7 @@
 //! Translates between the terms of the history and etcd's messages. Keys in the history lack the prefix.
 
 use bytes::Bytes;
+use quorumkv_checker::transactional::{Comparison, Event, Field, Item, Reply, Span, Step, Test, Transaction};
 use quorumkv_etcd::client::prefix_end;
 use quorumkv_etcd::messages::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorumkv_etcd::messages::range_request::SortOrder;
@@ -9,7 +10,6 @@ use quorumkv_etcd::messages::{
     self as etcd, Compare, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse,
 };
-use quorumkv_history::transactional::{Comparison, Event, Field, Item, Reply, Span, Step, Test, Transaction};
 
 const PREFIX: &str = "etcd/";
 

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorumkv_checker::transactional::{Event, Span};
 use quorumkv_etcd::client::{Receiver, Sender};
 use quorumkv_etcd::messages::{
     RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use quorumkv_etcd::status::Status;
-use quorumkv_history::transactional::{Event, Span};
 use quorumkv_workload::{Deliveries, WatchError};
 use tokio::time::{sleep, timeout};
 

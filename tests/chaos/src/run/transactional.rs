@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorumkv_history::transactional::{Coverage, History, Tolerance, check};
+use quorumkv_checker::transactional::{Coverage, History, Tolerance, check};
 use quorumkv_tests::cluster::wait_until;
 use quorumkv_workload::{Settings, Workload};
 use tokio::task::spawn_blocking;

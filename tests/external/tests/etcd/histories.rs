@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use quorumkv_chaos::etcd::{EtcdApi, Ports};
+use quorumkv_checker::transactional::{Tolerance, check};
 use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::{CompactionRequest, RangeRequest};
-use quorumkv_history::transactional::{Tolerance, check};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::{ZooKeeper, random};
 use quorumkv_workload::{Settings, Workload};

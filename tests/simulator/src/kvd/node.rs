@@ -6,7 +6,7 @@ use std::error::Error;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorumkv_kv::Keyed;
+use kvd_machine::Keyed;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_history::{Action, Operation, Outcome};
+use quorumkv_checker::{Action, Operation, Outcome};
 use quorumkv_protocol::RequestId;
 use quorumkv_protocol::client::{Versioned, Write};
 use quorumkv_protocol::entry;
@@ -92,7 +92,7 @@ impl Operations {
     /// Asserts linearizability. Returns the number of keys whose history is too long to search; the `history`
     /// invariant still checks those against the committed log.
     pub(crate) fn check(&self) -> u64 {
-        match quorumkv_history::check(&self.all) {
+        match quorumkv_checker::check(&self.all) {
             Ok(checked) => checked.undecided,
             Err(violation) => panic!("what clients saw is not linearizable: {violation}"),
         }

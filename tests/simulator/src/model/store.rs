@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use quorumkv_kv::{KeyView, StateView, Visitor, scan_layered};
+use kvd_machine::{KeyView, StateView, Visitor, scan_layered};
 use quorumkv_protocol::access::{self, AccessTable, RowChange};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorumkv_history::{Action, Operation, Outcome, check, html};
+use quorumkv_checker::{Action, Operation, Outcome, check, html};
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_tests::keeperd::leaders::Killer;
 use tokio::task::JoinSet;

@@ -1,9 +1,9 @@
 //! Arbitrary bytes as the form that edits a key, and as the value in its field.
 
 use bytes::Bytes;
-use quorumkv_console::query::{Query, encode};
 use quorumkv_fuzzing::{Case, fuzz, texts};
 use quorumkv_values::json;
+use quorumkv_web::query::{Query, encode};
 
 use super::{Draft, MAX_SHOWN_BYTES, Notation};
 

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use kvd_storage_engine::{File, FileSystem, Lock};
 use parking_lot::{Mutex, MutexGuard};
-use quorumkv_tables::{File, FileSystem, Lock};
 use rustix::io::Errno;
 
 use super::image::{Image, parent};

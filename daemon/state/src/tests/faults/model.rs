@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorumkv_kv::KeyView;
+use kvd_machine::KeyView;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvd_storage_engine::{Access, Allowance, Direction, Step};
 use quorumkv_protocol::Version;
 use quorumkv_protocol::peer::SnapshotChunk;
 use quorumkv_protocol::range::Projection;
-use quorumkv_tables::{Access, Allowance, Direction, Step};
 
 use super::disk::Disk;
 use super::workload::{Action, Workload};

@@ -1,7 +1,7 @@
 //! Generates histories by executing operations in some order, and changes that make most of them wrong.
 
 use fastrand::Rng;
-use quorumkv_history::{Action, Operation, Outcome};
+use quorumkv_checker::{Action, Operation, Outcome};
 
 /// The kind of a history.
 #[derive(Clone, Copy)]

@@ -4,7 +4,7 @@ mod generate;
 mod strictness;
 
 use fastrand::Rng;
-use quorumkv_history::{Operation, Order, check, check_local, search, zones};
+use quorumkv_checker::{Operation, Order, check, check_local, search, zones};
 
 use crate::generate::{Shape, good, mutate};
 

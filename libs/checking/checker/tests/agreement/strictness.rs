@@ -1,6 +1,6 @@
 //! Histories that one check refuses and another accepts.
 
-use quorumkv_history::{Action, Operation, Order, Outcome, check, check_local, search, zones};
+use quorumkv_checker::{Action, Operation, Order, Outcome, check, check_local, search, zones};
 
 fn operation(key: &str, called: u64, returned: u64, action: Action, outcome: Outcome) -> Operation {
     let client = u32::try_from(called).expect("a small time");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use quorumkv_history::transactional::{
+use quorumkv_checker::transactional::{
     Batch, Call, Comparison, Event, Field, History, Item, Period, ReadPoint, Reply, Request, Span, Step,
     Test, Transaction, Watch,
 };

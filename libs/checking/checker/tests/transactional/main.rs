@@ -3,7 +3,7 @@
 mod generate;
 
 use generate::{TICK, TTL, good};
-use quorumkv_history::transactional::{
+use quorumkv_checker::transactional::{
     Batch, Call, Coverage, Event, Guarantee, History, Item, ReadPoint, Reply, Request, Tolerance, check,
 };
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_kv::Keyed;
+use kvd_machine::Keyed;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::mutation::{Entry, Mutation};

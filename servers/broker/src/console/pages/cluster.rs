@@ -1,8 +1,8 @@
 //! The overview: the brokers, and the first topics and groups.
 
 use maud::{Markup, html};
-use quorumkv_console::format::{grouped, size};
-use quorumkv_console::widgets::stat;
+use quorumkv_web::format::{grouped, size};
+use quorumkv_web::widgets::stat;
 
 use super::{LIVE, Rendered, Visit, groups, topics};
 use crate::console::view::{Topic, View};

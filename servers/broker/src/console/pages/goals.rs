@@ -1,7 +1,7 @@
 //! The goals of the demo.
 
 use maud::html;
-use quorumkv_console::format::counted;
+use quorumkv_web::format::counted;
 
 use super::records::{BUDGET, LISTED_BYTES, problems};
 use super::{LIVE, Rendered, Visit};

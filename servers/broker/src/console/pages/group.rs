@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorumkv_console::format::grouped;
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets::stat;
+use quorumkv_web::format::grouped;
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets::stat;
 
 use super::groups::{lag_cell, state};
 use super::paging::Paged;

@@ -1,9 +1,9 @@
 //! The lists of consumer groups: all, and those of one topic.
 
 use maud::{Markup, html};
-use quorumkv_console::format::grouped;
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets;
+use quorumkv_web::format::grouped;
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets;
 
 use super::paging::{Paged, matching};
 use super::topic::Tab;

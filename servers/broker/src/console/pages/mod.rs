@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use quorumkv_console::frame::{Frame, Live};
-use quorumkv_console::query::Query;
-use quorumkv_console::value;
+use quorumkv_web::frame::{Frame, Live};
+use quorumkv_web::query::Query;
+use quorumkv_web::value;
 
 use super::access::ConsoleClient;
 use super::inspector::Inspector;

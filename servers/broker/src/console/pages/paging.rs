@@ -1,9 +1,9 @@
 //! Numbered pages of the lists that the broker has in memory, and the search in their names.
 
 use maud::{Markup, html};
-use quorumkv_console::format::grouped;
-use quorumkv_console::query::{Link, Query};
-use quorumkv_console::widgets;
+use quorumkv_web::format::grouped;
+use quorumkv_web::query::{Link, Query};
+use quorumkv_web::widgets;
 
 /// Maximum number of rows on a page.
 const PAGE_ROWS: usize = 50;

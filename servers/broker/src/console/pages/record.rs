@@ -1,10 +1,10 @@
 //! One record: its key, value and headers.
 
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, grouped, moment, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::Link;
-use quorumkv_console::value::{self, Format};
+use quorumkv_web::format::{counted, grouped, moment, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::Link;
+use quorumkv_web::value::{self, Format};
 
 use super::records::{BUDGET, problems};
 use super::topic::Tab;

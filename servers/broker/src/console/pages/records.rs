@@ -4,10 +4,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, grouped, moment};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::Link;
-use quorumkv_console::{value, widgets};
+use quorumkv_web::format::{counted, grouped, moment};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::Link;
+use quorumkv_web::{value, widgets};
 
 use super::topic::Tab;
 use super::{LIVE, Rendered, Visit, record};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
-use quorumkv_console::format::{counted, duration, size};
+use quorumkv_web::format::{counted, duration, size};
 
 use super::topic::Tab;
 use super::{LIVE, Rendered, Visit, name};

@@ -2,10 +2,10 @@
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use quorumkv_console::format::{grouped, moment, size};
-use quorumkv_console::frame::Live;
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets::{stat, tabs};
+use quorumkv_web::format::{grouped, moment, size};
+use quorumkv_web::frame::Live;
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets::{stat, tabs};
 
 use super::paging::Paged;
 use super::topics::{size_cells, size_heading};

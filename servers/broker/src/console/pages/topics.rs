@@ -1,9 +1,9 @@
 //! The list of topics.
 
 use maud::{Markup, html};
-use quorumkv_console::format::{grouped, size};
-use quorumkv_console::query::Link;
-use quorumkv_console::widgets;
+use quorumkv_web::format::{grouped, size};
+use quorumkv_web::query::Link;
+use quorumkv_web::widgets;
 
 use super::paging::{Paged, matching};
 use super::{LIVE, Rendered, Visit};

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use quorumkv_driver::{Driver, Host};
-use quorumkv_node::host::log_step_down;
-use quorumkv_node::snapshots::Unavailable;
+use quorumkv_links::host::log_step_down;
+use quorumkv_links::snapshots::Unavailable;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_replica::{
     Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp, footprint,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumkv_node::PeerEvent;
-use quorumkv_node::starts::MAX_START_DELAY;
+use quorumkv_links::PeerEvent;
+use quorumkv_links::starts::MAX_START_DELAY;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica::{Formation, Input};
 use tokio::sync::watch;

@@ -1,8 +1,8 @@
-//! Recognises an older copy of a directory by the [start counters](quorumkv_node::starts) that the others have stored.
+//! Recognises an older copy of a directory by the [start counters](quorumkv_links::starts) that the others have stored.
 
 use std::collections::BTreeMap;
 
-use quorumkv_node::starts::{StartVerdict, Starts};
+use quorumkv_links::starts::{StartVerdict, Starts};
 use quorumkv_protocol::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use quorumkv_driver::{Driver, Host};
-use quorumkv_node::host::log_step_down;
+use quorumkv_links::host::log_step_down;
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Reply, Task, Timestamp};
 
 use super::Owner;

@@ -204,7 +204,7 @@ async fn open(address: &Address, asks_for_tls: bool) -> Result<Socket, Failure> 
             return Ok(Socket::plain(UnixStream::connect(path).await.map_err(failed)?));
         }
     };
-    let mut tcp = quorumkv_connect::connect_to_service(host, address.port).await.map_err(failed)?;
+    let mut tcp = quorumkv_net::connect_to_service(host, address.port).await.map_err(failed)?;
     tcp.set_nodelay(true).map_err(failed)?;
     SockRef::from(&tcp).set_tcp_keepalive(&KEEPALIVE).map_err(failed)?;
     if !asks_for_tls {

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use quorumkv_kv::{EvaluationError, query, replay_gets};
+use kvd_machine::{EvaluationError, query, replay_gets};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::Command;

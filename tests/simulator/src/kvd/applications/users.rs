@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use quorumkv_kv::StateView;
+use kvd_machine::StateView;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{
     AccessChange, AccessSettings, AccessTable, Actor, Denial, Edit, ForwardedRequest, Grant, Hidden,

@@ -7,13 +7,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvd_watch::{History, Output, Page, Ring, Router, Stream, StreamId};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{NodeId, Version};
-use quorumkv_watch::{History, Output, Page, Ring, Router, Stream, StreamId};
 
 use crate::kvd::invariants::watches::Cursor;
 use crate::kvd::world::{Event, World};
