@@ -344,7 +344,7 @@ impl From<RequestError> for Failure {
             RequestError::Read(error) => error.into(),
             RequestError::Write(error) => error.into(),
             RequestError::Rejected { reason, .. } => Self::rejected(reason, message),
-            RequestError::Unsupported { .. } => Self::rejected(Rejection::NotUpgraded, message),
+            RequestError::Unsupported(_) => Self::rejected(Rejection::NotUpgraded, message),
             error => Self::from_node(Code::Other, message, error.code()),
         }
     }

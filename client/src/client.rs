@@ -18,12 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_protocol::Version;
-use quorumkv_protocol::client::{
-    Consistency, Got, Members, NodeStatus, Request, Response, Scanned, Write, Written,
-};
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
+use quorumkv_protocol::client::{Consistency, Got, Members, NodeStatus, Scanned, Write, Written};
 use quorumkv_protocol::membership::Change;
+use quorumkv_protocol::{Request, Response, Version};
 
 use crate::client::builder::ClientBuilder;
 use crate::client::session::renewer::Renewer;
@@ -253,30 +250,24 @@ impl Client {
         read::read(&self.shared, request, self.timeout).await
     }
 
-    /// Sends a read to any node, with the request that suits its protocol version.
-    pub(crate) async fn read_by_version(
-        &self,
-        request: impl Fn(u16) -> AnyRequest,
-    ) -> Result<(Endpoint, AnyResponse), ReadError> {
-        read::read_by_version(&self.shared, request, self.timeout).await
-    }
-
-    /// Sends a request of any version to one node.
-    pub(crate) async fn request_node_any(
-        &self,
-        endpoint: &Endpoint,
-        request: AnyRequest,
-    ) -> Result<AnyResponse, NodeError> {
-        read::request_node_any(&self.shared, endpoint, request, self.timeout).await
-    }
-
     /// Sends a request to one node.
     pub(crate) async fn request_node(
         &self,
         endpoint: &Endpoint,
         request: Request,
+    ) -> Result<Response, NodeError> {
+        read::request_node(&self.shared, endpoint, request, self.timeout).await
+    }
+
+    /// As [`request_node`](Self::request_node), for an address that a caller has given.
+    async fn request_named(
+        &self,
+        address: &str,
+        request: Request,
     ) -> Result<(Endpoint, Response), NodeError> {
-        read::request_node(&self.shared, endpoint.as_str(), request, self.timeout).await
+        let endpoint: Endpoint = address.parse()?;
+        let response = self.request_node(&endpoint, request).await?;
+        Ok((endpoint, response))
     }
 
     /// Requests the status of one node. The node need not be one of the given endpoints.
@@ -284,7 +275,7 @@ impl Client {
     /// # Errors
     /// See [`NodeError`].
     pub async fn status(&self, endpoint: &str) -> Result<NodeStatus, NodeError> {
-        match read::request_node(&self.shared, endpoint, Request::Status, self.timeout).await? {
+        match self.request_named(endpoint, Request::Status).await? {
             (_, Response::Status(status)) => Ok(*status),
             (endpoint, _) => Err(NodeError::UnexpectedAnswer(endpoint)),
         }
@@ -295,9 +286,7 @@ impl Client {
     /// # Errors
     /// See [`NodeError`]. After [`NodeError::Lost`], the daemon may be stopping.
     pub async fn stop(&self, endpoint: &str) -> Result<(), NodeError> {
-        match read::request_node(&self.shared, endpoint, Request::Stop { at_once: false }, self.timeout)
-            .await?
-        {
+        match self.request_named(endpoint, Request::Stop { at_once: false }).await? {
             (_, Response::Stopping) => Ok(()),
             (endpoint, _) => Err(NodeError::UnexpectedAnswer(endpoint)),
         }
@@ -309,8 +298,7 @@ impl Client {
     /// # Errors
     /// See [`NodeError`]. A lost connection is the expected outcome, not an error.
     pub async fn kill(&self, endpoint: &str) -> Result<(), NodeError> {
-        match read::request_node(&self.shared, endpoint, Request::Stop { at_once: true }, self.timeout).await
-        {
+        match self.request_named(endpoint, Request::Stop { at_once: true }).await {
             Err(NodeError::Lost(_)) => Ok(()),
             Ok((endpoint, _)) => Err(NodeError::UnexpectedAnswer(endpoint)),
             Err(error) => Err(error),
@@ -323,7 +311,7 @@ impl Client {
     /// # Errors
     /// See [`NodeError`]. After [`NodeError::Lost`], the daemon may have received the request.
     pub async fn drain(&self, endpoint: &str, undo: bool) -> Result<(), NodeError> {
-        match read::request_node(&self.shared, endpoint, Request::Drain { undo }, self.timeout).await? {
+        match self.request_named(endpoint, Request::Drain { undo }).await? {
             (_, Response::Draining) => Ok(()),
             (endpoint, _) => Err(NodeError::UnexpectedAnswer(endpoint)),
         }

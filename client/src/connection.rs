@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, AnyResponse};
-use quorumkv_protocol::frame;
+use quorumkv_protocol::client::Needs;
 use quorumkv_protocol::hello::Limits;
-use quorumkv_protocol::request::Needs;
+use quorumkv_protocol::{Request, RequestEnvelope, Response, frame};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -53,8 +52,6 @@ pub(crate) enum ExchangeError {
 pub(crate) struct Connection {
     endpoint: Endpoint,
     limits: Limits,
-    /// The protocol version. Some requests need a later one.
-    version: u16,
     queue: mpsc::Sender<Call>,
     /// Why the connection closed. It is set before the connection drops its requests.
     ended: Arc<OnceLock<ConnectionFailure>>,
@@ -71,12 +68,12 @@ pub(crate) enum WaitPolicy {
 }
 
 /// The result for a caller: the response, or for how long the node has been silent.
-pub(crate) type Answer = Result<AnyResponse, Duration>;
+pub(crate) type Answer = Result<Response, Duration>;
 
 /// A request on its way to the connection's task. The caller gets no response once this is dropped.
 #[derive(Debug)]
 pub(crate) struct Call {
-    pub(crate) envelope: AnyRequestEnvelope,
+    pub(crate) envelope: RequestEnvelope,
     pub(crate) deadline: Instant,
     pub(crate) gate: Gate,
     pub(crate) policy: WaitPolicy,
@@ -157,21 +154,21 @@ pub(crate) struct TaskSide {
 }
 
 impl Connection {
-    pub(crate) fn new(endpoint: Endpoint, limits: Limits, version: u16) -> (Self, TaskSide) {
+    pub(crate) fn new(endpoint: Endpoint, limits: Limits) -> (Self, TaskSide) {
         let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS);
         let (ended, progress) = (Arc::new(OnceLock::new()), Arc::new(Progress::new()));
         let end = TaskSide { queue: receiver, ended: Arc::clone(&ended), progress: Arc::clone(&progress) };
-        (Self { endpoint, limits, version, queue: sender, ended, progress }, end)
+        (Self { endpoint, limits, queue: sender, ended, progress }, end)
     }
 
     /// Sends a request. The returned future waits for the response and holds nothing of the request, because
     /// the future is copied several times on its way.
     pub(crate) fn exchange(
         self: &Arc<Self>,
-        body: AnyRequest,
+        body: Request,
         until: WaitLimits,
         policy: WaitPolicy,
-    ) -> impl Future<Output = Result<AnyResponse, ExchangeError>> {
+    ) -> impl Future<Output = Result<Response, ExchangeError>> {
         let pending = self.enqueue(body, until.deadline, policy);
         async move {
             let PendingRequest { needs, gate, mut answer, waiting } = pending?;
@@ -194,11 +191,6 @@ impl Connection {
         }
     }
 
-    /// The protocol version that both sides speak.
-    pub(crate) const fn version(&self) -> u16 {
-        self.version
-    }
-
     /// When a request is overdue; see [`Progress::due`].
     pub(crate) fn due(&self, needs: Needs, begun: Instant, hedge_after: Duration) -> Instant {
         self.progress.due(needs, begun, hedge_after)
@@ -210,7 +202,7 @@ impl Connection {
         gate: &Gate,
         answer: Option<Answer>,
         deadline: Instant,
-    ) -> Result<AnyResponse, ExchangeError> {
+    ) -> Result<Response, ExchangeError> {
         match answer {
             Some(Ok(response)) => Ok(response),
             Some(Err(quiet)) => Err(self.unanswered(gate, ConnectionFailure::Silent(quiet))),
@@ -224,12 +216,12 @@ impl Connection {
     /// Queues a request, if the queue is not full.
     fn enqueue(
         &self,
-        body: AnyRequest,
+        body: Request,
         deadline: Instant,
         policy: WaitPolicy,
     ) -> Result<PendingRequest, ExchangeError> {
         // The connection sets the correlation id and the time left when it sends.
-        let envelope = AnyRequestEnvelope { correlation: u64::MAX, timeout_ms: u32::MAX, body };
+        let envelope = RequestEnvelope { correlation: u64::MAX, timeout_ms: u32::MAX, body };
         self.check(&envelope)?;
         let (gate, needs) = (Gate::new(), envelope.body.needs());
         let (reply, answer) = oneshot::channel();
@@ -266,11 +258,8 @@ impl Connection {
         ConnectionError { endpoint: self.endpoint.clone(), failure }
     }
 
-    /// Refuses a request that the node would refuse after receiving all of it, or does not support.
-    fn check(&self, envelope: &AnyRequestEnvelope) -> Result<(), ExchangeError> {
-        if envelope.body.since() > self.version {
-            return Err(ExchangeError::NotSent(self.error(ConnectionFailure::Version(self.version))));
-        }
+    /// Refuses a request that the node would refuse after receiving all of it.
+    fn check(&self, envelope: &RequestEnvelope) -> Result<(), ExchangeError> {
         let (key, value) = envelope.body.lengths();
         self.within(Limited::Key, key, self.limits.key)?;
         self.within(Limited::Value, value, self.limits.value)?;

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use ahash::RandomState;
 use bytes::BytesMut;
-use quorumkv_protocol::client::{Request, Response};
-use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};
+use quorumkv_protocol::client::Needs;
 use quorumkv_protocol::frame::{self, FrameDecoder, LARGE_FRAME_LIMIT};
-use quorumkv_protocol::hello::{Limits, SAYS_AT_WORK};
-use quorumkv_protocol::request::Needs;
+use quorumkv_protocol::hello::Limits;
+use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_secure::ReadHalf;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, oneshot};
@@ -56,14 +55,13 @@ impl ConnectionTask {
         health: HealthCell,
         timeouts: Timeouts,
     ) -> Self {
-        let OpenConnection { stream, inbox, limits, version } = opened;
-        let sends_keepalives = version >= SAYS_AT_WORK;
+        let OpenConnection { stream, inbox, limits } = opened;
         let in_flight = (limits.in_flight as usize).max(1);
         let (reader, writer) = transport::split(stream);
         Self {
             reader,
             writer,
-            traffic: Traffic::new(inbox, &limits, health, side.progress, sends_keepalives),
+            traffic: Traffic::new(inbox, &limits, health, side.progress),
             queue: side.queue,
             ended: side.ended,
             timeouts,
@@ -155,8 +153,6 @@ struct Traffic {
     /// Bytes of the outstanding requests.
     outstanding_bytes: usize,
     progress: Arc<Progress>,
-    /// Whether the node sends keepalives while it has outstanding requests.
-    sends_keepalives: bool,
 }
 
 /// A caller that waits for a response.
@@ -169,13 +165,7 @@ struct Waiter {
 }
 
 impl Traffic {
-    fn new(
-        inbox: BytesMut,
-        limits: &Limits,
-        health: HealthCell,
-        progress: Arc<Progress>,
-        sends_keepalives: bool,
-    ) -> Self {
+    fn new(inbox: BytesMut, limits: &Limits, health: HealthCell, progress: Arc<Progress>) -> Self {
         Self {
             // A node sends nothing longer than the large frame limit or its own client frame limit.
             decoder: FrameDecoder::new(limits.frame.max(LARGE_FRAME_LIMIT)),
@@ -189,7 +179,6 @@ impl Traffic {
             health,
             outstanding_bytes: 0,
             progress,
-            sends_keepalives,
         }
     }
 
@@ -220,14 +209,14 @@ impl Traffic {
                 // An empty frame is only a keepalive. It has already counted as activity.
                 continue;
             }
-            let AnyResponseEnvelope { correlation, body } = frame::decode(&body)?;
+            let ResponseEnvelope { correlation, body } = frame::decode(&body)?;
             let waiting =
                 self.pending.remove(&correlation).ok_or(ConnectionFailure::Correlation(correlation))?;
             context.observe_response(&body);
             if let Some(waiting) = waiting {
                 self.outstanding_bytes -= waiting.size;
                 // A refusal does not show that other requests of its kind are being served.
-                if !matches!(body, AnyResponse::Base(Response::Failed(_))) {
+                if !matches!(body, Response::Failed(_)) {
                     self.progress.answered(waiting.needs, self.quiet_since);
                 }
                 // The caller may have given up.
@@ -256,7 +245,7 @@ impl Traffic {
         self.progress.set_outstanding_bytes(self.outstanding_bytes);
     }
 
-    fn send(&mut self, mut envelope: AnyRequestEnvelope, mut waiting: Option<Waiter>, now: Instant) {
+    fn send(&mut self, mut envelope: RequestEnvelope, mut waiting: Option<Waiter>, now: Instant) {
         if self.pending.is_empty() {
             self.quiet_since = now;
         }
@@ -280,11 +269,7 @@ impl Traffic {
         let now = Instant::now();
         let quiet = now - self.quiet_since;
         // On a slow link, the probe arrives only after everything that was sent before it.
-        let allowance = allowance(self.outstanding_bytes).min(if self.sends_keepalives {
-            BUSY_ALLOWANCE
-        } else {
-            Duration::MAX
-        });
+        let allowance = allowance(self.outstanding_bytes).min(BUSY_ALLOWANCE);
         match self.probe {
             Some(sent) if now - sent >= timeouts.silence - timeouts.probe() + allowance => {
                 Err(ConnectionFailure::Silent(quiet))
@@ -306,7 +291,7 @@ impl Traffic {
             }
             None if quiet >= timeouts.probe() && self.pending.len() < in_flight => {
                 let timeout_ms = millis(timeouts.silence - timeouts.probe());
-                let probe = AnyRequestEnvelope { correlation: 0, timeout_ms, body: Request::Status.into() };
+                let probe = RequestEnvelope { correlation: 0, timeout_ms, body: Request::Status };
                 self.send(probe, None, now);
                 self.probe = Some(now);
                 Ok(None)

@@ -4,10 +4,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 use quorumkv_protocol::hello::{Hello, Role};
-use quorumkv_protocol::{ClusterId, Version};
+use quorumkv_protocol::{ClusterId, Response, Version};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -85,7 +83,7 @@ impl Context {
     /// The first message of this client on a connection.
     pub(crate) fn hello(&self) -> Hello {
         let role = Role::Client { name: self.name.clone() };
-        Hello::new(self.cluster.get().copied(), role).in_all_versions()
+        Hello::new(self.cluster.get().copied(), role)
     }
 
     /// Records the first node's cluster. Returns the expected cluster if this node belongs to another.
@@ -105,39 +103,27 @@ impl Context {
     }
 
     /// Records the committed version that a response shows.
-    pub(crate) fn observe_response(&self, response: &AnyResponse) {
-        let response = match response {
-            AnyResponse::Base(response) => response,
-            AnyResponse::Extension(response) => return self.observe(version_shown(response)),
-        };
-        match response {
-            Response::Written(written) => self.observe(written.version),
-            Response::Got(got) => got.value.iter().for_each(|value| self.observe(value.version)),
-            Response::Scanned(page) => self.observe(page.at),
-            Response::SnapshotScanned(page) => self.observe(page.page.at),
-            Response::Status(status) => self.observe(status.committed),
-            Response::Stopping
-            | Response::Failed(_)
-            | Response::Members(_)
-            | Response::Refused(_)
-            | Response::Permitted
-            | Response::Draining
-            | Response::SnapshotGone => {}
-        }
+    pub(crate) fn observe_response(&self, response: &Response) {
+        self.observe(version_shown(response));
     }
 }
 
 /// The committed version that a response shows; zero if it shows none.
-const fn version_shown(response: &ExtensionResponse) -> Version {
+fn version_shown(response: &Response) -> Version {
     match response {
-        ExtensionResponse::Keys(page) => page.at,
-        ExtensionResponse::Counted(step) => step.at,
-        ExtensionResponse::Executed(result) => result.version,
-        ExtensionResponse::Queried(result) => result.at,
-        ExtensionResponse::Range(page) => page.at,
-        ExtensionResponse::History(page) => page.at,
-        ExtensionResponse::HistoryStatus(status) => status.at,
-        ExtensionResponse::Exported(page) => page.at,
+        Response::Written(written) => written.version,
+        Response::Got(got) => got.value.as_ref().map_or(Version::ZERO, |value| value.version),
+        Response::Scanned(page) => page.at,
+        Response::SnapshotScanned(page) => page.page.at,
+        Response::Status(status) => status.committed,
+        Response::Keys(page) => page.at,
+        Response::Counted(step) => step.at,
+        Response::Executed(result) => result.version,
+        Response::Queried(result) => result.at,
+        Response::Range(page) => page.at,
+        Response::History(page) => page.at,
+        Response::HistoryStatus(status) => status.at,
+        Response::Exported(page) => page.at,
         _ => Version::ZERO,
     }
 }

@@ -295,7 +295,7 @@ pub enum ConnectionFailure {
         /// The human-readable reason.
         message: String,
     },
-    /// The node chose a protocol version that this client does not support, or that does not have a request.
+    /// The node chose a protocol version that this client does not support.
     #[error("it uses protocol version {0}, but another is required: its release is incompatible")]
     Version(u16),
     /// The node belongs to another cluster than the one expected.

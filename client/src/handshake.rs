@@ -2,10 +2,8 @@
 
 use bytes::BytesMut;
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::extension::Extended;
 use quorumkv_protocol::frame::{self, FrameDecoder, HELLO_FRAME_LIMIT};
-use quorumkv_protocol::hello::{HelloReply, Limits, VERSIONS, Welcome};
-use quorumkv_protocol::login::{AnyHelloReply, LoginReply};
+use quorumkv_protocol::hello::{HelloReply, Limits, VERSIONS, Welcome, with_advice};
 use quorumkv_secure::{Secret, Stream};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,8 +22,6 @@ pub(crate) struct OpenConnection {
     pub(crate) inbox: BytesMut,
     /// The limits that the node announced.
     pub(crate) limits: Limits,
-    /// The protocol version of the connection.
-    pub(crate) version: u16,
 }
 
 /// Connects and performs the handshake, within one timeout for each form of the secret.
@@ -67,10 +63,10 @@ async fn connect_and_handshake(
         None => peer.exchange(&context.hello()).await?,
         Some((login, form)) => Box::pin(log_in(&mut peer, login, form, context)).await?,
     };
-    let Extended::Base(HelloReply::Welcome(welcome)) = reply else { return Err(out_of_order()) };
+    let HelloReply::Welcome(welcome) = reply else { return Err(out_of_order()) };
     accept(&welcome, context)?;
     let Peer { stream, inbox } = peer;
-    Ok(OpenConnection { stream, inbox, limits: welcome.limits, version: welcome.version })
+    Ok(OpenConnection { stream, inbox, limits: welcome.limits })
 }
 
 /// Sends the Hello with a login. Returns the reply that follows the login.
@@ -79,15 +75,15 @@ async fn log_in(
     login: &Login,
     form: &Secret,
     context: &Context,
-) -> Result<AnyHelloReply, ConnectionFailure> {
+) -> Result<HelloReply, ConnectionFailure> {
     let (attempt, credentials) = login.begin(form, &peer.stream);
     let challenge = match peer.exchange(&context.hello().with_credentials(&credentials)).await? {
-        Extended::Extension(LoginReply::Challenge(challenge)) => challenge,
+        HelloReply::Challenge(challenge) => challenge,
         // The node asks for no login.
         reply => return Ok(reply),
     };
     let (expected, proof) = attempt.respond(challenge).await?;
-    let Extended::Extension(LoginReply::Signature(signature)) = peer.exchange(&proof).await? else {
+    let HelloReply::Signature(signature) = peer.exchange(&proof).await? else {
         return Err(out_of_order());
     };
     expected.check(signature.as_bytes()).map_err(|error| UnprovenNode(error.to_string()))?;
@@ -106,7 +102,7 @@ struct Peer {
 
 impl Peer {
     /// Sends a message, and receives the reply.
-    async fn exchange(&mut self, message: &impl Serialize) -> Result<AnyHelloReply, ConnectionFailure> {
+    async fn exchange(&mut self, message: &impl Serialize) -> Result<HelloReply, ConnectionFailure> {
         let mut outbox = BytesMut::new();
         frame::encode(message, &mut outbox);
         let sent = async {
@@ -122,13 +118,13 @@ impl Peer {
     }
 
     /// The next reply. A refusal, which may take the place of any reply, is an error.
-    async fn receive(&mut self) -> Result<AnyHelloReply, ConnectionFailure> {
+    async fn receive(&mut self) -> Result<HelloReply, ConnectionFailure> {
         let decoder = FrameDecoder::new(HELLO_FRAME_LIMIT);
         loop {
             if let Some(body) = decoder.decode(&mut self.inbox)? {
                 return match frame::decode(&body)? {
-                    Extended::Base(HelloReply::Refused { code, message }) => {
-                        Err(ConnectionFailure::Refused { code, message })
+                    HelloReply::Refused { code, message } => {
+                        Err(ConnectionFailure::Refused { code, message: with_advice(code, message) })
                     }
                     reply => Ok(reply),
                 };

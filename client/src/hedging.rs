@@ -3,16 +3,14 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use quorumkv_protocol::Rejection;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
+use quorumkv_protocol::{Rejection, Response};
 
 use crate::connection::ExchangeError;
 use crate::connection::overdue::OverdueRequest;
 use crate::pool::{Node, Pool};
 
 /// The outcome of a request, and the node that it was sent to.
-pub(crate) type Completion = (Arc<Node>, Result<AnyResponse, ExchangeError>);
+pub(crate) type Completion = (Arc<Node>, Result<Response, ExchangeError>);
 
 /// The overdue requests of one operation: at most one for each node.
 #[derive(Default)]
@@ -45,7 +43,7 @@ impl OverdueRequests {
     pub(crate) async fn race(
         &mut self,
         node: &Arc<Node>,
-        attempt: impl Future<Output = Result<AnyResponse, ExchangeError>>,
+        attempt: impl Future<Output = Result<Response, ExchangeError>>,
     ) -> Completion {
         tokio::pin!(attempt);
         loop {
@@ -90,10 +88,6 @@ impl OverdueRequests {
 }
 
 /// Whether a response concerns only its own attempt, and so leaves the outcome of a concurrent one open.
-const fn is_refusal(response: &AnyResponse) -> bool {
-    matches!(
-        response,
-        AnyResponse::Base(Response::Failed(_))
-            | AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
-    )
+const fn is_refusal(response: &Response) -> bool {
+    matches!(response, Response::Failed(_) | Response::Rejected { reason: Rejection::NotUpgraded, .. })
 }

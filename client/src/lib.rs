@@ -99,12 +99,11 @@ pub use error::{
     Refusal, TooLarge, WriteError,
 };
 pub use quorumkv_protocol::client::{
-    Consistency, DamageFound, DamagedPart, Evidence, GaveUp, Got, Item, MemberStatus, Members, NodeRole,
-    NodeStatus, Rule, Scanned, SnapshotProgress, Takeover, Versioned, Witness, Write, Written,
+    Consistency, DamageFound, DamagedPart, Evidence, GaveUp, Got, Item, KeyItem, KeyPage, MemberStatus,
+    Members, NodeRole, NodeStatus, Rule, Scanned, SnapshotProgress, Takeover, Versioned, Witness, Write,
+    WriteOutcome as Outcome, Written,
 };
-pub use quorumkv_protocol::entry::Outcome;
 pub use quorumkv_protocol::export::ExportPage;
-pub use quorumkv_protocol::extension::{KeyItem, KeyPage};
 pub use quorumkv_protocol::history::{ClusterSettings, CommitTime, HistoryPage, HistoryStatus, Retention};
 pub use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
 pub use quorumkv_protocol::membership::{Change, Member, Refusal as ChangeRefusal};

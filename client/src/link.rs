@@ -162,8 +162,7 @@ impl Task {
                 Ok(opened) => {
                     backoff.reset();
                     debug!(endpoint = %self.endpoint, "connected");
-                    let (connection, task_side) =
-                        Connection::new(self.endpoint.clone(), opened.limits, opened.version);
+                    let (connection, task_side) = Connection::new(self.endpoint.clone(), opened.limits);
                     self.set_state(State::Connected(Arc::new(connection)), Health::Connected);
                     let task =
                         ConnectionTask::new(opened, task_side, self.health.clone(), self.context.timeouts);

@@ -24,8 +24,8 @@ impl Login {
         Self { user, secret, is_verbatim: Arc::default() }
     }
 
-    /// The form of the secret to try first, and the other if SASLprep changes it. Earlier releases have stored
-    /// verifiers without SASLprep, and a challenge does not tell which kind it is for.
+    /// The form of the secret to try first, and the other if SASLprep changes it. A stored verifier may
+    /// have been made without SASLprep, and a challenge does not tell which kind it is for.
     pub(crate) fn forms(&self) -> (Secret, Option<Secret>) {
         let (given, normalised) = (self.secret.clone(), self.secret.normalised());
         let (first, other) =

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
+use quorumkv_protocol::{Request, Response};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -64,11 +64,7 @@ impl Node {
     }
 
     /// Sends a request to this node, and waits for the response until the deadline.
-    pub(crate) async fn exchange(
-        &self,
-        body: AnyRequest,
-        deadline: Instant,
-    ) -> Result<AnyResponse, ExchangeError> {
+    pub(crate) async fn exchange(&self, body: Request, deadline: Instant) -> Result<Response, ExchangeError> {
         self.connection(|| deadline)
             .await?
             .exchange(body, WaitLimits::deadline(deadline), WaitPolicy::UntilDeadline)

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorumkv_protocol::request::Needs;
+use quorumkv_protocol::client::Needs;
 use tokio::time::Instant;
 
 /// Extra time for a request of this size on a slow link: a microsecond for each byte.

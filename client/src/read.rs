@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Request, Response};
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
+use quorumkv_protocol::{ErrorCode, Request, Response};
 
 use crate::connection::{ExchangeError, WaitPolicy};
 use crate::endpoint::Endpoint;
@@ -14,26 +12,13 @@ use crate::pool::Node;
 use crate::route::Route;
 use crate::shared::Shared;
 
-/// As [`read_by_version`], with one request for all nodes.
+/// Tries nodes in turn until one responds, a refusal is final, or the deadline has passed. A slow request is
+/// hedged to another node. Also returns the node that responded.
 pub(crate) async fn read(
     shared: &Shared,
     request: Request,
     timeout: Duration,
 ) -> Result<(Endpoint, Response), ReadError> {
-    match read_by_version(shared, |_| request.clone().into(), timeout).await? {
-        (endpoint, AnyResponse::Base(response)) => Ok((endpoint, response)),
-        (endpoint, AnyResponse::Extension(_)) => Err(ReadError::UnexpectedAnswer(endpoint)),
-    }
-}
-
-/// Tries nodes in turn until one responds, a refusal is final, or the deadline has passed. A slow request is
-/// hedged to another node. Also returns the node that responded. `request` builds the request for a
-/// connection's protocol version.
-pub(crate) async fn read_by_version(
-    shared: &Shared,
-    request: impl Fn(u16) -> AnyRequest,
-    timeout: Duration,
-) -> Result<(Endpoint, AnyResponse), ReadError> {
     let mut route = Route::new(timeout, shared.context.timeouts.hedge());
     let (mut overdue, mut last_refusal) = (OverdueRequests::default(), None);
     let mut bad_credentials = None;
@@ -47,7 +32,7 @@ pub(crate) async fn read_by_version(
             Box::pin(overdue.race(&node, attempt)).await
         };
         let failed = match ended {
-            Ok(AnyResponse::Base(Response::Failed(failure))) => Ok(failure),
+            Ok(Response::Failed(failure)) => Ok(failure),
             Ok(response) => {
                 overdue.avoid();
                 return Ok((node.endpoint.clone(), response));
@@ -99,11 +84,10 @@ async fn attempt(
     shared: &Shared,
     route: &Route,
     node: &Node,
-    request: &impl Fn(u16) -> AnyRequest,
-) -> Result<AnyResponse, ExchangeError> {
+    request: &Request,
+) -> Result<Response, ExchangeError> {
     let connection = route.connection(node, &shared.pool).await?;
-    let ended =
-        connection.exchange(request(connection.version()), route.until(), WaitPolicy::WhileResponsive).await;
+    let ended = connection.exchange(request.clone(), route.until(), WaitPolicy::WhileResponsive).await;
     route.wait_if_last(node, &shared.pool, ended).await
 }
 
@@ -142,29 +126,13 @@ fn final_error(cause: Cause, last_refusal: Option<Box<Refusal>>) -> ReadError {
 /// Sends a request to one specific node, without retries.
 pub(crate) async fn request_node(
     shared: &Shared,
-    endpoint: &str,
+    endpoint: &Endpoint,
     request: Request,
     timeout: Duration,
-) -> Result<(Endpoint, Response), NodeError> {
-    let endpoint: Endpoint = endpoint.parse()?;
-    match request_node_any(shared, &endpoint, request.into(), timeout).await? {
-        AnyResponse::Base(response) => Ok((endpoint, response)),
-        AnyResponse::Extension(_) => Err(NodeError::UnexpectedAnswer(endpoint)),
-    }
-}
-
-/// As [`request_node`], with a request of any version.
-pub(crate) async fn request_node_any(
-    shared: &Shared,
-    endpoint: &Endpoint,
-    request: AnyRequest,
-    timeout: Duration,
-) -> Result<AnyResponse, NodeError> {
+) -> Result<Response, NodeError> {
     let deadline = Route::new(timeout, timeout).deadline;
     match shared.pool.node(endpoint).exchange(request, deadline).await {
-        Ok(AnyResponse::Base(Response::Failed(failure))) => {
-            Err(NodeError::Refused(Refusal::new(endpoint.clone(), failure)))
-        }
+        Ok(Response::Failed(failure)) => Err(NodeError::Refused(Refusal::new(endpoint.clone(), failure))),
         Ok(response) => Ok(response),
         Err(ExchangeError::NotSent(error)) => Err(NodeError::Unreachable(error)),
         Err(ExchangeError::Lost(error)) => Err(NodeError::Lost(error)),

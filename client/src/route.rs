@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_protocol::extension::AnyResponse;
+use quorumkv_protocol::Response;
 use tokio::time::{Instant, sleep_until};
 
 use crate::backoff::Backoff;
@@ -80,8 +80,8 @@ impl Route {
         &self,
         node: &Node,
         pool: &Pool,
-        ended: Result<AnyResponse, ExchangeError>,
-    ) -> Result<AnyResponse, ExchangeError> {
+        ended: Result<Response, ExchangeError>,
+    ) -> Result<Response, ExchangeError> {
         match ended {
             Err(ExchangeError::Overdue(late)) if !pool.has_untried(node, &self.hedged) => {
                 Box::pin(late.finish()).await

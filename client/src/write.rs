@@ -4,11 +4,10 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use quorumkv_protocol::client::{Failure, Request, Response, Write, WriteRequest, Written};
+use quorumkv_protocol::client::{Failure, Write, WriteRequest, Written};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::membership::{self, Change, ChangeRequest};
-use quorumkv_protocol::{ErrorCode, Rejection, Version};
+use quorumkv_protocol::{ErrorCode, Rejection, Request, Response, Version};
 
 use crate::attempts::Attempts;
 use crate::connection::{ExchangeError, WaitLimits, WaitPolicy};
@@ -137,7 +136,7 @@ impl<'a> Operation<'a> {
     async fn finish_overdue(&mut self, overdue: OverdueRequests) -> Result<LeaderResponse, WriteError> {
         for (node, ended) in overdue.finish().await {
             match ended {
-                Ok(AnyResponse::Base(Response::Failed(failure))) => {
+                Ok(Response::Failed(failure)) => {
                     self.attempts.refused(Refusal::new(node.endpoint.clone(), failure));
                 }
                 Ok(response) => {
@@ -156,7 +155,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    async fn attempt(&self, node: &Node) -> Result<AnyResponse, ExchangeError> {
+    async fn attempt(&self, node: &Node) -> Result<Response, ExchangeError> {
         let (route, pool) = (&self.route, &self.shared.pool);
         let connection = route.connection(node, pool).await?;
         // The handshake reports what is committed, so this is as fresh as it can be. Later attempts use the
@@ -165,17 +164,15 @@ impl<'a> Operation<'a> {
         let (request, floor) = (self.ticket.id(), self.shared.sequences.floor());
         let body = match &self.request {
             Proposal::Write(write) => {
-                Request::Write(WriteRequest { request, floor, since, write: write.clone() }).into()
+                Request::Write(WriteRequest { request, floor, since, write: write.clone() })
             }
             Proposal::Command(command) => {
-                ExtensionRequest::Command(CommandRequest { request, floor, since, command: command.clone() })
-                    .into()
+                Request::Command(CommandRequest { request, floor, since, command: command.clone() })
             }
             Proposal::Change { change, force, dry_run } => Request::Change {
                 request: ChangeRequest { request, floor, since, change: change.clone(), force: *force },
                 dry_run: *dry_run,
-            }
-            .into(),
+            },
         };
         // A membership change may take a long time. A refusal of a second attempt would not reveal the
         // outcome of the first, so it is not hedged.
@@ -185,11 +182,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Handles the response to an attempt.
-    async fn on_response(&mut self, node: &Node, response: AnyResponse) -> NextStep {
-        let response = match response {
-            AnyResponse::Base(response) => response,
-            AnyResponse::Extension(response) => return self.on_command_response(node, response),
-        };
+    async fn on_response(&mut self, node: &Node, response: Response) -> NextStep {
         match response {
             Response::Written(written) if !self.is_command() => {
                 let leader = written.leader.as_deref().unwrap_or(node.endpoint.as_str());
@@ -203,30 +196,20 @@ impl<'a> Operation<'a> {
                 NextStep::Done(LeaderResponse::Refused(refusal))
             }
             Response::Permitted if self.is_change() => NextStep::Done(LeaderResponse::Permitted),
-            Response::Written(_)
-            | Response::Got(_)
-            | Response::Scanned(_)
-            | Response::SnapshotScanned(_)
-            | Response::Status(_)
-            | Response::Stopping
-            | Response::Members(_)
-            | Response::Refused(_)
-            | Response::Permitted
-            | Response::Draining
-            | Response::SnapshotGone => self.unexpected(node),
+            response => self.on_command_response(node, response),
         }
     }
 
-    fn on_command_response(&mut self, node: &Node, response: ExtensionResponse) -> NextStep {
+    fn on_command_response(&mut self, node: &Node, response: Response) -> NextStep {
         let (response, next) = match response {
-            ExtensionResponse::Executed(result) if self.is_command() => {
+            Response::Executed(result) if self.is_command() => {
                 self.shared.pool.learn_leader(result.leader.as_deref().unwrap_or(node.endpoint.as_str()));
                 // Another node replays the reads from its own history.
                 let next = result.reads_lost.then_some(NextStep::TryAgain);
                 (CommandResponse::Executed(result), next)
             }
-            ExtensionResponse::Rejected { .. } if self.is_committed() => return NextStep::TryAgain,
-            ExtensionResponse::Rejected { reason, message } if self.is_command() => {
+            Response::Rejected { .. } if self.is_committed() => return NextStep::TryAgain,
+            Response::Rejected { reason, message } if self.is_command() => {
                 let has_attempts = self.route.tried.len() + 1 < MAX_NOT_UPGRADED_ATTEMPTS;
                 let next = if has_attempts { NextStep::TryAgain } else { NextStep::GiveUp };
                 (
@@ -277,8 +260,8 @@ impl<'a> Operation<'a> {
     /// Restarts under a new request id after the only attempt was rejected as expired. The client's committed
     /// version was so stale that its first attempt looked like a late retry.
     async fn renew(&mut self, node: &Node) -> bool {
-        let status = node.exchange(Request::Status.into(), self.route.deadline).await;
-        if !matches!(status, Ok(AnyResponse::Base(Response::Status(_)))) {
+        let status = node.exchange(Request::Status, self.route.deadline).await;
+        if !matches!(status, Ok(Response::Status(_))) {
             return false;
         }
         self.ticket = self.shared.sequences.begin();

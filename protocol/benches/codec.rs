@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use quorumkv_protocol::client::{Request, RequestEnvelope, Write, WriteRequest};
-use quorumkv_protocol::entry::{Body, Effect, Entry, EvaluatedWrite, Outcome};
+use quorumkv_protocol::client::{Write, WriteOutcome, WriteRequest};
+use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::frame::{self, HEADER_LENGTH};
+use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{
     Append, KeyAnswer, PeerEnvelope, PeerMessage, ReadSampleReply, Standing, Vote,
 };
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, Request, RequestEnvelope, RequestId, Version};
 
 /// Entries in an append, and keys in a sample.
 const BATCH_SIZE: u64 = 100;
@@ -37,17 +38,17 @@ fn put(sequence: u64) -> RequestEnvelope {
     RequestEnvelope { correlation: sequence, timeout_ms: 10_000, body }
 }
 
-fn entry(version: u64) -> Arc<Entry> {
-    let write = EvaluatedWrite {
-        request: RequestId { client: ClientId::new(1 << 60), sequence: version },
-        floor: version.saturating_sub(256),
-        effects: vec![Effect::Put { key: key(version), value: value() }].into(),
-        outcome: Outcome::Applied,
-    };
+fn entry(version: u64) -> Arc<Entry<Mutation>> {
+    let write = Mutation::of_request(
+        RequestId { client: ClientId::new(1 << 60), sequence: version },
+        version.saturating_sub(256),
+        vec![Effect::put(key(version), value())].into(),
+        WriteOutcome::Applied.into(),
+    );
     Arc::new(Entry { id: id(version), body: Body::Write(write).into() })
 }
 
-fn append() -> PeerEnvelope {
+fn append() -> PeerEnvelope<Mutation> {
     let entries = (1_000_001..=1_000_000 + BATCH_SIZE).map(entry).collect();
     let (previous, committed) = (id(1_000_000), Version::new(999_900));
     let append = Append { epoch: previous.epoch, previous, entries, committed };
@@ -55,7 +56,7 @@ fn append() -> PeerEnvelope {
 }
 
 /// A response to a requester that has all values.
-fn sampled() -> PeerEnvelope {
+fn sampled() -> PeerEnvelope<Mutation> {
     let answer = |version| KeyAnswer::Present { id: id(version), checksum: 0xdead_beef, value: None };
     let standing = Standing { last: id(1_000_100), promise: id(1).epoch, committed: Version::new(1_000_000) };
     let reply =
@@ -87,7 +88,7 @@ fn codec(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(BATCH_SIZE));
     group.bench_function("encode an append", |b| b.iter(|| encode(&|out| frame::encode(&append, out))));
     group.bench_function("decode an append", |b| {
-        let decode = |body| frame::decode_shared::<PeerEnvelope>(&body).expect("it is well formed");
+        let decode = |body| frame::decode_shared::<PeerEnvelope<Mutation>>(&body).expect("it is well formed");
         b.iter_batched(|| append_body.clone(), decode, BatchSize::SmallInput);
     });
     let (sampled, sampled_body) = (sampled(), body(&sampled()));
@@ -95,7 +96,9 @@ fn codec(criterion: &mut Criterion) {
         b.iter(|| encode(&|out| frame::encode(&sampled, out)));
     });
     group.bench_function("decode an answer to a sample", |b| {
-        b.iter(|| frame::decode::<PeerEnvelope>(black_box(&sampled_body)).expect("it is well formed"));
+        b.iter(|| {
+            frame::decode::<PeerEnvelope<Mutation>>(black_box(&sampled_body)).expect("it is well formed")
+        });
     });
     group.finish();
 }

@@ -7,16 +7,16 @@
 
 use bytes::Bytes;
 
-use crate::client::{Request, Write};
+use crate::client::Write;
 use crate::command::Command;
-use crate::extension::{AnyRequest, ExtensionRequest};
 use crate::ids::LeaseId;
 use crate::lease::LeaseQuery;
 use crate::range::Span;
+use crate::request::Request;
 use crate::transaction::{LeaseUpdate, Step, Transaction};
 use crate::watch::WatchFilter;
 
-pub use crate::extension::{ForwardedRequest, UserRequest};
+pub use crate::request::{ForwardedRequest, UserRequest};
 pub use crate::users::actor::{Actor, Stamp};
 pub use crate::users::change::{AccessChange, Action, Edit, RowChange};
 pub use crate::users::record::{
@@ -114,15 +114,6 @@ impl Requires for Requirement<'_> {
     }
 }
 
-impl Requires for AnyRequest {
-    fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
-        match self {
-            Self::Base(request) => request.requirements(require),
-            Self::Extension(request) => request.requirements(require),
-        }
-    }
-}
-
 impl Requires for Request {
     fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
         match self {
@@ -134,13 +125,6 @@ impl Requires for Request {
             Self::Status | Self::Members => require(Requirement::Login),
             Self::Change { .. } => require(Requirement::Membership),
             Self::Stop { .. } | Self::Drain { .. } => require(Requirement::Operate),
-        }
-    }
-}
-
-impl Requires for ExtensionRequest {
-    fn requirements(&self, require: &mut Require) -> Result<(), Denial> {
-        match self {
             Self::ScanKeys { prefix, .. } | Self::Count { prefix, .. } => {
                 require(Requirement::Prefix(Right::Read, prefix))
             }

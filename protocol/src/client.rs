@@ -1,14 +1,14 @@
-//! The requests of clients, and the responses of nodes.
+//! The parts of the [requests](crate::Request) of clients, and of the [responses](crate::Response) of nodes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::bounded;
-use crate::entry::Outcome;
 use crate::error::ErrorCode;
 use crate::ids::{ClusterId, EntryId, Epoch, NodeId, Version};
-use crate::membership::{ChangeRequest, Member, Refusal};
+use crate::membership::Member;
 
+pub use crate::outcome::WriteOutcome;
 pub use crate::write::{Write, WriteRequest};
 
 /// Maximum number of items in one page of a scan.
@@ -17,86 +17,15 @@ pub const MAX_SCAN_ITEMS: usize = 10_000;
 /// Maximum number of members named in a read's evidence or in a status.
 const MAX_WITNESSES: usize = 1024;
 
-/// A request. Many may be in flight on a connection; responses come in any order.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RequestEnvelope {
-    /// Chosen by the client, echoed in the response.
-    pub correlation: u64,
-    /// How long the client will wait, in milliseconds; the response is sent before that.
-    pub timeout_ms: u32,
-    /// The request.
-    pub body: Request,
-}
-
-/// The response to a request.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ResponseEnvelope {
-    /// The correlation id of the request.
-    pub correlation: u64,
-    /// The response.
-    pub body: Response,
-}
-
-/// A request of a client. Variants are stable: their order is the wire format. [`request`](crate::request)
-/// determines which node serves it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Request {
-    /// Write a key.
-    Write(WriteRequest),
-    /// Read one key.
-    Get {
-        /// The key.
-        key: Bytes,
-        /// The read consistency level.
-        consistency: Consistency,
-        /// Whether the response includes each sampled member's reply.
-        evidence: bool,
-    },
-    /// Read the keys that begin with a prefix, in order, from one snapshot.
-    Scan {
-        /// The prefix of the keys.
-        prefix: Bytes,
-        /// Only keys after this one: the last key of the previous page.
-        after: Option<Bytes>,
-        /// Maximum number of items to return; capped at [`MAX_SCAN_ITEMS`], and by the frame's size.
-        limit: u32,
-        /// The read consistency level.
-        consistency: Consistency,
-    },
-    /// Request the status of this node.
-    Status,
-    /// Stop this daemon gracefully: resign, finish requests, exit. The response is sent before it exits.
-    Stop {
-        /// Exit immediately instead, as with SIGKILL: no resignation, no finished requests, no response.
-        at_once: bool,
-    },
-    /// Request the members of the cluster and their progress. Served by the leader; other nodes forward it.
-    Members,
-    /// Change the cluster membership. Served by the leader; other nodes forward it.
-    Change {
-        /// The change to make.
-        request: ChangeRequest,
-        /// Whether only to validate the change.
-        dry_run: bool,
-    },
-    /// Stop serving clients and leading until this is undone; remain a voter.
-    Drain {
-        /// Resume serving clients and leading.
-        undo: bool,
-    },
-    /// Read the keys that begin with a prefix, in order, all pages from one snapshot. The node keeps the
-    /// snapshot between the pages, so that a backup is consistent. Since version
-    /// [`KEEPS_SNAPSHOTS`](crate::hello::KEEPS_SNAPSHOTS).
-    ScanSnapshot {
-        /// The snapshot of the previous page; `None` takes one of everything that is committed.
-        snapshot: Option<u64>,
-        /// The prefix of the keys.
-        prefix: Bytes,
-        /// Only keys after this one: the last key of the previous page.
-        after: Option<Bytes>,
-        /// Maximum number of items to return, capped as for [`Scan`](Self::Scan).
-        limit: u32,
-    },
+/// The nodes that a request involves, besides the contacted one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Needs {
+    /// No other node.
+    Nobody,
+    /// The leader.
+    Leader,
+    /// A majority of the members.
+    Majority,
 }
 
 /// The read consistency level.
@@ -109,40 +38,11 @@ pub enum Consistency {
     Local,
 }
 
-/// The response of a node. Variants are stable: their order is the wire format.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Response {
-    /// The write is committed, or its condition did not hold.
-    Written(Written),
-    /// The key's state.
-    Got(Got),
-    /// One page of a scan.
-    Scanned(Scanned),
-    /// The node's status.
-    Status(Box<NodeStatus>),
-    /// The daemon is stopping.
-    Stopping,
-    /// The request failed.
-    Failed(Failure),
-    /// The members, as seen by the leader.
-    Members(Box<Members>),
-    /// The membership change was refused; nothing was logged.
-    Refused(Refusal),
-    /// The change would be accepted.
-    Permitted,
-    /// The node has started to drain or undrain; its status shows when it is no longer the leader.
-    Draining,
-    /// One page of a snapshot.
-    SnapshotScanned(SnapshotPage),
-    /// The node no longer holds the requested snapshot.
-    SnapshotGone,
-}
-
 /// A finished write.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Written {
     /// The outcome of the write.
-    pub outcome: Outcome,
+    pub outcome: WriteOutcome,
     /// The version of its log entry, and of the key if it was set.
     pub version: Version,
     /// The address of the leader, for the client's next write. `None` if the contacted node is the leader.
@@ -189,6 +89,47 @@ pub struct SnapshotPage {
     pub snapshot: u64,
     /// The page.
     pub page: Scanned,
+}
+
+/// One page of a scan without values.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyPage {
+    /// Keys in order.
+    #[serde(deserialize_with = "bounded::<_, _, MAX_SCAN_ITEMS>")]
+    pub items: Vec<KeyItem>,
+    /// Whether there are more after the last.
+    pub more: bool,
+    /// The version of the snapshot that this page shows.
+    pub at: Version,
+}
+
+/// A key without its value.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyItem {
+    /// The key.
+    pub key: Bytes,
+    /// The version of the entry that wrote it.
+    pub version: Version,
+}
+
+/// One step of a count.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CountStep {
+    /// The number of keys in this step alone.
+    pub keys: u64,
+    /// Where the next step begins; `None` if no keys remain.
+    pub next: Option<CountCursor>,
+    /// The version of the snapshot.
+    pub at: Version,
+}
+
+/// The position of an unfinished count. Only the node that returned it can continue from it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CountCursor {
+    /// The snapshot that the node keeps.
+    pub snapshot: u64,
+    /// The last key that was counted.
+    pub after: Bytes,
 }
 
 /// A key with its value.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
 use crate::client::{Write, WriteRequest};
 use crate::entry::is_key;
-use crate::hello::{LARGE_ENTRIES, TRANSACTIONS};
 use crate::history::Retention;
+use crate::history::{LARGE_ENTRIES, TRANSACTIONS};
 use crate::ids::{LeaseId, RequestId, Version};
 use crate::range::RangeResult;
 use crate::rejection::{Limit, Rejection};
@@ -63,7 +63,7 @@ pub enum Command {
         /// The most keys that it may change, below [`Limit::LargeKeys`]. Each takes memory on every node.
         max_keys: u32,
     },
-    /// A write of protocol version 1. It is the form in which a leader handles a [`WriteRequest`], and never
+    /// A plain write. It is the form in which a leader handles a [`WriteRequest`], and never
     /// travels.
     #[serde(skip)]
     Write(Write),

@@ -22,7 +22,7 @@ pub const CLIENT_FRAME_LIMIT: u32 = 10 << 20;
 /// from a client can always be replicated.
 pub const PEER_FRAME_LIMIT: u32 = 16 << 20;
 
-/// Largest body that a node sends from protocol version [`LARGE_ENTRIES`](crate::hello::LARGE_ENTRIES) on.
+/// Largest body that a node sends: one with a large entry, or with its value.
 pub const LARGE_FRAME_LIMIT: u32 = 80 << 20;
 
 /// The maximum body of a first frame: a connection is not trusted with more before its Hello.

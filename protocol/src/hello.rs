@@ -3,51 +3,28 @@
 
 use std::fmt;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::error::ErrorCode;
+use crate::frame::{self, FrameError};
 use crate::ids::{ClusterId, NodeId, Version};
+use crate::login::{Credentials, ScramMessage};
+use crate::tags::tags;
 
 /// The first bytes of every connection's first body: a port scanner or a browser never sends them.
 pub const MAGIC: [u8; 4] = *b"QKV\x01";
 
-/// The protocol versions that this crate speaks.
+/// The protocol versions that this crate speaks (docs/kvd/protocol.md#versions).
 ///
-/// | version | since | changes |
-/// |---|---|---|
-/// | 1 | 0.1.0 | the first |
-/// | 2 | later builds of 0.1.0 | an [empty frame](crate::frame::AT_WORK) as a keepalive for clients; [snapshots](crate::client::Request::ScanSnapshot) that a node keeps for a client |
-/// | 3 | 0.2.0 | [extensions](crate::extension): scans and counts without values |
-/// | 4 | 0.2.0 | [transactions](crate::transaction), [ranges](crate::range), [history](crate::history), [watches](crate::watch) and [leases](crate::lease), and the [log entries](crate::mutation) for them; [logins](crate::login) |
-/// | 5 | 0.3.0 | [large transactions](crate::command::Command::LargeTransaction) and values, and the entries and frames for them; [blocks](crate::block); the [times of versions](crate::history::CommitTime) |
-/// | 6 | 0.4.0 | the [actor](crate::access::Actor) of a forwarded request; users and roles with [any name](crate::access::is_name) |
-///
-/// Versions 2 and 3 add messages for clients only. A leader of kvd logs an entry of a later version only after every
-/// member has offered that version (docs/design/upgrades.md).
-pub const VERSIONS: VersionRange = VersionRange { lowest: 1, highest: 6 };
+/// A leader of kvd logs an entry of a version after the lowest only when every member has offered that version
+/// (docs/design/upgrades.md).
+pub const VERSIONS: VersionRange = VersionRange { lowest: 5, highest: 6 };
 
-/// The first version in which a node sends keepalives to clients.
-pub const SAYS_AT_WORK: u16 = 2;
-
-/// The first version in which a node holds snapshots for clients that read them page by page.
-pub const KEEPS_SNAPSHOTS: u16 = 2;
-
-/// The first version in which a node lists and counts keys without reading their values.
-pub const LISTS_KEYS: u16 = 3;
-
-/// The first version with transactions, ranges, history, watches and leases.
-pub const TRANSACTIONS: u16 = 4;
-
-/// The first version with entries within the [widened](crate::Limit::widened) limits.
-pub const LARGE_ENTRIES: u16 = 5;
-
-/// The first version in which nodes forward [blocks](crate::block).
-pub const BLOCKS: u16 = 5;
-
-/// The first version in which a node reports when versions were committed.
-pub const COMMIT_TIMES: u16 = 5;
+/// The offer of 0.3.0's servers on their auxiliary connections, where they expect no
+/// [empty frames](crate::frame::AT_WORK). It is accepted for as long as 0.3.0 is a peer.
+pub const AUXILIARY: VersionRange = VersionRange { lowest: 1, highest: 1 };
 
 /// The first version in which a forwarded request names its [actor](crate::access::Actor).
 pub const ACTORS: u16 = 6;
@@ -87,7 +64,7 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// The kind of the sender, which decides the messages that it may send.
     pub role: Role,
-    /// Encoded [`Credentials`](crate::login::Credentials), or empty. `Debug` hides them.
+    /// Encoded [`Credentials`], or empty. `Debug` hides them.
     pub credentials: Bytes,
 }
 
@@ -104,17 +81,32 @@ impl fmt::Debug for Hello {
 }
 
 impl Hello {
-    /// A Hello for the first version, without credentials.
+    /// A Hello without credentials.
     #[must_use]
     pub const fn new(cluster: Option<ClusterId>, role: Role) -> Self {
-        let versions = VersionRange { lowest: 1, highest: 1 };
-        Self { magic: MAGIC, versions, cluster, role, credentials: Bytes::new() }
+        Self { magic: MAGIC, versions: VERSIONS, cluster, role, credentials: Bytes::new() }
     }
 
-    /// Offers all versions of this crate: the sender must support the messages of each.
+    /// This Hello with credentials.
     #[must_use]
-    pub fn in_all_versions(self) -> Self {
-        Self { versions: VERSIONS, ..self }
+    pub fn with_credentials(self, credentials: &Credentials) -> Self {
+        let mut encoded = BytesMut::new();
+        frame::encode_body(credentials, &mut encoded);
+        Self { credentials: encoded.freeze(), ..self }
+    }
+
+    /// The credentials, if there are any.
+    ///
+    /// # Errors
+    /// They are malformed.
+    pub fn decode_credentials(&self) -> Result<Option<Credentials>, FrameError> {
+        (!self.credentials.is_empty()).then(|| frame::decode(&self.credentials)).transpose()
+    }
+
+    /// Whether a server makes the [`AUXILIARY`] offer. A client that makes it is older than 0.3.0.
+    fn is_auxiliary(&self) -> bool {
+        let is_server = |name: &str| matches!(name.split([' ', ',', '\'']).next(), Some("kvd" | "keeperd"));
+        self.versions == AUXILIARY && !matches!(&self.role, Role::Client { name } if !is_server(name))
     }
 }
 
@@ -138,8 +130,8 @@ pub enum Role {
     },
 }
 
-/// The response to a [`Hello`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A frame of a node during the handshake. Only a client that began a [login](crate::login) gets a part of one.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HelloReply {
     /// The connection is open.
     Welcome(Welcome),
@@ -150,7 +142,18 @@ pub enum HelloReply {
         /// The human-readable reason.
         message: String,
     },
+    /// SCRAM's `server-first-message`; answered with a [`LoginProof`](crate::login::LoginProof).
+    Challenge(ScramMessage),
+    /// SCRAM's `server-final-message`, which proves that the node has the user's verifier.
+    Signature(ScramMessage),
 }
+
+tags!(HelloReply {
+    0 => Welcome(welcome);
+    1 => Refused { code, message };
+    127, 0 => Challenge(message);
+    127, 1 => Signature(message);
+});
 
 /// The negotiated parameters of a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -182,12 +185,19 @@ pub struct Limits {
 
 impl Limits {
     /// The default limits (docs/kvd/protocol.md#limits).
-    pub const DEFAULT: Self = Self {
-        key: u16::MAX as u32,
-        value: 8 << 20,
-        frame: crate::frame::CLIENT_FRAME_LIMIT,
-        in_flight: 1024,
-    };
+    pub const DEFAULT: Self =
+        Self { key: u16::MAX as u32, value: 8 << 20, frame: frame::CLIENT_FRAME_LIMIT, in_flight: 1024 };
+}
+
+/// What the owner of a node or client that speaks none of the [`VERSIONS`] has to do.
+const UPGRADE_ADVICE: &str = "a release before 0.3.0 does not work with this one: upgrade through 0.3.0, or stop all \
+    nodes and upgrade them and their clients together";
+
+/// The message of a node's refusal, with the advice that a release before 0.3.0 does not give.
+#[must_use]
+pub fn with_advice(code: ErrorCode, message: String) -> String {
+    let is_old = code == ErrorCode::UnsupportedVersion && message.contains("this node speaks 1 to");
+    if is_old { format!("{message}; {UPGRADE_ADVICE}") } else { message }
 }
 
 /// Why a Hello is refused.
@@ -198,8 +208,9 @@ pub enum HelloError {
     Magic,
     /// No version is spoken by both sides.
     #[error(
-        "no common protocol version: this node speaks {} to {}, the other side {} to {}",
-        VERSIONS.lowest, VERSIONS.highest, theirs.lowest, theirs.highest
+        "no common protocol version: this node speaks {} to {}, the other side {} to {}; {}",
+        VERSIONS.lowest, VERSIONS.highest, theirs.lowest, theirs.highest,
+        if theirs.highest < VERSIONS.lowest { UPGRADE_ADVICE } else { "upgrade this node" }
     )]
     Version {
         /// The versions that the other side speaks.
@@ -235,8 +246,9 @@ pub fn negotiate(hello: &Hello, ours: Option<ClusterId>) -> Result<u16, HelloErr
     if hello.magic != MAGIC {
         return Err(HelloError::Magic);
     }
+    let spoken = if hello.is_auxiliary() { AUXILIARY } else { VERSIONS };
     let version =
-        VERSIONS.highest_common(hello.versions).ok_or(HelloError::Version { theirs: hello.versions })?;
+        spoken.highest_common(hello.versions).ok_or(HelloError::Version { theirs: hello.versions })?;
     match (ours, hello.cluster) {
         (Some(ours), Some(theirs)) if ours != theirs => Err(HelloError::Cluster { ours, theirs }),
         _ => Ok(version),

@@ -99,3 +99,9 @@ impl CommitTime {
         self.uncertainty_ms() <= 2_000
     }
 }
+
+/// The [`ClusterSettings::protocol`] that any entry but a plain write needs. Logs and states store these numbers.
+pub const TRANSACTIONS: u16 = 4;
+
+/// The [`ClusterSettings::protocol`] of entries within the [widened](crate::Limit::widened) limits.
+pub const LARGE_ENTRIES: u16 = 5;

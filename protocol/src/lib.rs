@@ -2,7 +2,7 @@
 //!
 //! A connection carries [frames](frame): a 32-bit big-endian length and a postcard body. The first frame each
 //! way is a [`Hello`](hello::Hello) and its [reply](hello::HelloReply); what may follow depends on the
-//! [role](hello::Role): [client requests](client) or [peer messages](peer). `docs/kvd/protocol.md` is the
+//! [role](hello::Role): [client requests](Request) or [peer messages](peer). `docs/kvd/protocol.md` is the
 //! reference.
 //!
 //! This crate is pure: it owns no socket, clock, random source or task.
@@ -16,7 +16,6 @@ mod encoded;
 pub mod entry;
 mod error;
 pub mod export;
-pub mod extension;
 pub mod frame;
 pub mod hello;
 pub mod history;
@@ -30,8 +29,10 @@ pub mod peer;
 pub mod queue;
 pub mod range;
 mod rejection;
-pub mod request;
+mod request;
+mod response;
 mod slices;
+mod tags;
 pub mod transaction;
 mod users;
 pub mod watch;
@@ -42,4 +43,6 @@ pub use encoded::{Encoded, Parts};
 pub use error::{Certainty, ErrorCode};
 pub use ids::{ClientId, ClusterId, EntryId, Epoch, LeaseId, NodeId, RequestId, Version};
 pub use rejection::{Limit, Rejection};
+pub use request::{Request, RequestEnvelope};
+pub use response::{Response, ResponseEnvelope};
 pub use slices::part;

@@ -1,31 +1,20 @@
-//! The credentials in a [`Hello`], and the frames of a login.
+//! The credentials in a [`Hello`](crate::hello::Hello), and the frames of a login.
 //!
 //! A login is SCRAM-SHA-256 (RFC 7677) inside the handshake:
 //!
 //! | client | node |
 //! |---|---|
-//! | [`Hello`] with [`Credentials::Scram`] | [`LoginReply::Challenge`] |
-//! | [`LoginProof`] | [`LoginReply::Signature`], then [`HelloReply::Welcome`] |
+//! | [`Hello`](crate::hello::Hello) with [`Credentials::Scram`] | [`Challenge`](crate::hello::HelloReply::Challenge) |
+//! | [`LoginProof`] | [`Signature`](crate::hello::HelloReply::Signature), then [`Welcome`](crate::hello::HelloReply::Welcome) |
 //!
-//! [`HelloReply::Refused`] may replace any frame of the node. A node that asks for no login sends the `Welcome`
+//! [`Refused`](crate::hello::HelloReply::Refused) may replace any frame of the node. A node that asks for no login sends the `Welcome`
 //! at once. Over TLS, the login is bound to the connection by `tls-exporter` (RFC 9266).
 
 use std::fmt;
 
-use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
-use crate::extension::Extended;
-use crate::frame::{self, FrameError};
-use crate::hello::{Hello, HelloReply};
-
-/// The first version with logins. In earlier ones, a node ignores [`Credentials::Scram`].
-pub const LOGINS: u16 = 4;
-
-/// Any frame of a node during the handshake. Only a client that began a login receives an extension.
-pub type AnyHelloReply = Extended<HelloReply, LoginReply>;
-
-/// The content of [`Hello::credentials`]. Variants are stable: their order is the wire format.
+/// The content of [`Hello::credentials`](crate::hello::Hello::credentials). Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Credentials {
@@ -41,17 +30,7 @@ pub enum Credentials {
     },
 }
 
-/// A node's frame of a login. Variants are stable: their order is the wire format.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum LoginReply {
-    /// SCRAM's `server-first-message`; answered with a [`LoginProof`].
-    Challenge(ScramMessage),
-    /// SCRAM's `server-final-message`, which proves that the node has the user's verifier.
-    Signature(ScramMessage),
-}
-
-/// The client's answer to a [`LoginReply::Challenge`]: SCRAM's `client-final-message`.
+/// The client's answer to a [`Challenge`](crate::hello::HelloReply::Challenge): SCRAM's `client-final-message`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LoginProof(pub ScramMessage);
 
@@ -70,23 +49,5 @@ impl ScramMessage {
 impl fmt::Debug for ScramMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ScramMessage").finish_non_exhaustive()
-    }
-}
-
-impl Hello {
-    /// This Hello with credentials. Released nodes ignore them.
-    #[must_use]
-    pub fn with_credentials(self, credentials: &Credentials) -> Self {
-        let mut encoded = BytesMut::new();
-        frame::encode_body(credentials, &mut encoded);
-        Self { credentials: encoded.freeze(), ..self }
-    }
-
-    /// The credentials, if there are any.
-    ///
-    /// # Errors
-    /// They are malformed.
-    pub fn decode_credentials(&self) -> Result<Option<Credentials>, FrameError> {
-        (!self.credentials.is_empty()).then(|| frame::decode(&self.credentials)).transpose()
     }
 }

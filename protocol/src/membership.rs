@@ -149,7 +149,7 @@ pub enum Change {
     /// started. A learner is replaced immediately.
     ///
     /// A member that replaces itself has moved: it keeps its role at a new address (see
-    /// [`Change::relocate`]). Leaders of 0.1.0 refuse that as [`Refusal::AlreadyMember`].
+    /// [`Change::relocate`]).
     Replace {
         /// The outgoing member.
         old: NodeId,

@@ -2,10 +2,6 @@
 //!
 //! A [`Mutation`] is what a leader has made of a request. It holds effects, not commands, so applying it decides
 //! nothing and cannot fail.
-//!
-//! Its encoding extends that of [`EvaluatedWrite`](crate::entry::EvaluatedWrite), whose types are closed because
-//! programs match them exhaustively. A plain write has the same bytes in both, so nodes of older releases read
-//! everything that is logged until a client uses a feature of protocol version 4.
 
 mod encoding;
 
@@ -14,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::encoded::Parts;
-use crate::entry::{self, Answered, Payload, is_key};
+use crate::entry::{self, Payload, is_key};
 use crate::history::ClusterSettings;
 use crate::ids::{LeaseId, RequestId, Version};
 use crate::lease::Lease;
@@ -157,11 +153,6 @@ impl Payload for Mutation {
             && Limit::LargeTransactionBytes.check(self.effects.iter().map(size).sum()).is_ok()
     }
 
-    fn answered(&self) -> Option<Answered> {
-        let Completion { request, floor, outcome } = self.completion?;
-        Some(Answered { request, floor, outcome: outcome.plain()? })
-    }
-
     fn completion(&self) -> Option<Completion> {
         self.completion
     }
@@ -178,35 +169,6 @@ impl Parts for Mutation {
                 Effect::Delete { key } => with(key),
             }
         }
-    }
-}
-
-impl Outcome {
-    /// The same outcome in the terms of protocol version 1, if that has it.
-    #[must_use]
-    pub const fn plain(self) -> Option<entry::Outcome> {
-        match self {
-            Self::Applied => Some(entry::Outcome::Applied),
-            Self::NotFound => Some(entry::Outcome::NotFound),
-            Self::Mismatch { actual } => Some(entry::Outcome::Mismatch { actual }),
-            Self::Executed { .. } | Self::Rejected(_) => None,
-        }
-    }
-}
-
-impl From<entry::Outcome> for Outcome {
-    fn from(outcome: entry::Outcome) -> Self {
-        match outcome {
-            entry::Outcome::Applied => Self::Applied,
-            entry::Outcome::NotFound => Self::NotFound,
-            entry::Outcome::Mismatch { actual } => Self::Mismatch { actual },
-        }
-    }
-}
-
-impl From<Answered> for Completion {
-    fn from(Answered { request, floor, outcome }: Answered) -> Self {
-        Self { request, floor, outcome: outcome.into() }
     }
 }
 

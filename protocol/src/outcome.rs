@@ -17,7 +17,7 @@ pub struct Completion {
 }
 
 /// The result of a request, decided by the leader that evaluated it. Variants are stable: their order is the wire
-/// and disk format, and the first three are those of [`entry::Outcome`](crate::entry::Outcome).
+/// and disk format, and the first three are those of [`WriteOutcome`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Outcome {
     /// The key was written or deleted; its version is that of the entry.
@@ -50,5 +50,42 @@ impl Path {
     #[must_use]
     pub const fn held(self, condition: u32) -> bool {
         condition < u64::BITS && self.0 >> condition & 1 == 1
+    }
+}
+
+/// The result of a plain write, decided by the leader that evaluated it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum WriteOutcome {
+    /// The key was written or deleted; its version is that of the entry.
+    Applied,
+    /// The key to delete was absent; nothing changed.
+    NotFound,
+    /// The key was not at the expected version; nothing changed.
+    Mismatch {
+        /// The version that it had; zero if it was absent.
+        actual: Version,
+    },
+}
+
+impl Outcome {
+    /// The same outcome, if it is that of a plain write.
+    #[must_use]
+    pub const fn plain(self) -> Option<WriteOutcome> {
+        match self {
+            Self::Applied => Some(WriteOutcome::Applied),
+            Self::NotFound => Some(WriteOutcome::NotFound),
+            Self::Mismatch { actual } => Some(WriteOutcome::Mismatch { actual }),
+            Self::Executed { .. } | Self::Rejected(_) => None,
+        }
+    }
+}
+
+impl From<WriteOutcome> for Outcome {
+    fn from(outcome: WriteOutcome) -> Self {
+        match outcome {
+            WriteOutcome::Applied => Self::Applied,
+            WriteOutcome::NotFound => Self::NotFound,
+            WriteOutcome::Mismatch { actual } => Self::Mismatch { actual },
+        }
     }
 }

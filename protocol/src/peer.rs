@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::{bounded, bounded_shared};
-use crate::entry::{Entry, EvaluatedWrite, Payload};
+use crate::entry::{Entry, Payload};
 use crate::ids::{EntryId, Epoch, Version};
 
 /// Maximum number of entries in one [`Append`].
@@ -27,7 +27,7 @@ pub const MAX_KEYS: usize = 4096;
 /// A message between members. Replies go back over the connection that the request came on.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub struct PeerEnvelope<P = EvaluatedWrite> {
+pub struct PeerEnvelope<P> {
     /// Chosen by the sender of the request, below 2^48, and echoed in its reply.
     pub correlation: u64,
     /// The message.
@@ -37,7 +37,7 @@ pub struct PeerEnvelope<P = EvaluatedWrite> {
 /// The four families, request and reply. Variants are stable: their order is the wire format.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub enum PeerMessage<P = EvaluatedWrite> {
+pub enum PeerMessage<P> {
     /// Requests a promise, or the acceptance of entries. Required for every election and commit.
     Vote(Vote<P>),
     /// The vote, sent only once it is durable, or a refusal.
@@ -120,7 +120,7 @@ impl<P> From<PropagateReply<P>> for PeerMessage<P> {
 /// Requests a vote: for the sender's epoch, or for entries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub enum Vote<P = EvaluatedWrite> {
+pub enum Vote<P> {
     /// Requests the promise to follow this epoch and to accept nothing of lower ones: the prepare phase of
     /// Paxos, or Raft's RequestVote. It fences the previous leader, and finds the best log. Sent by a
     /// candidate whose own promise is durable, and repeated while the candidate catches up, as a keepalive.
@@ -138,7 +138,7 @@ pub enum Vote<P = EvaluatedWrite> {
 /// Entries to be accepted after `previous`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub struct Append<P = EvaluatedWrite> {
+pub struct Append<P> {
     /// The sender's epoch: a replica that promised a higher one refuses.
     pub epoch: Epoch,
     /// The entry before the first of `entries`: the replica's log must hold it.
@@ -197,7 +197,7 @@ pub enum AppendReply {
 /// Distributes the commit position, and restores lagging replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub enum Propagate<P = EvaluatedWrite> {
+pub enum Propagate<P> {
     /// Everything up to here is committed, so that followers can apply it. Sent when no append follows to
     /// carry it. Needs no reply.
     Committed {
@@ -252,7 +252,7 @@ pub struct SnapshotPosition {
 /// Reports a lagging replica's progress to the leader, or carries the data that a replica has pulled.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
-pub enum PropagateReply<P = EvaluatedWrite> {
+pub enum PropagateReply<P> {
     /// Answers [`Propagate::Entries`].
     Entries(AppendReply),
     /// Answers [`Propagate::Fetch`]: entries that follow what the requester holds.

@@ -51,7 +51,7 @@ impl Queue {
         Span::prefix(self.prefix.clone())
     }
 
-    /// The key of a lease for kvd's clients, with 16 hex digits. Their earlier releases recognise no other.
+    /// The key of a lease for kvd's clients, with 16 hex digits. Stored locks have this form.
     #[must_use]
     pub fn key(&self, lease: LeaseId) -> Bytes {
         [&self.prefix, lease.to_string().as_bytes()].concat().into()

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::budget::bounded;
 use crate::client::MAX_SCAN_ITEMS;
+use crate::client::Needs;
 use crate::entry::MAX_KEY_LENGTH;
 use crate::ids::{LeaseId, Version};
 use crate::rejection::{Limit, Rejection};
-use crate::request::Needs;
 
 pub use layered::{Visitor, scan_layered};
 

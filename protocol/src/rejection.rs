@@ -1,4 +1,4 @@
-//! The limits on requests, and the other reasons for which a request of protocol version 4 is rejected.
+//! The limits on requests, and the other reasons for which a request is rejected.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::ids::{LeaseId, Version};
 pub const MAX_KEY_LENGTH: usize = u16::MAX as usize;
 
 /// Maximum number of bytes of keys and values in one entry: what a client's frame can carry, and what fits
-/// any log. An entry of protocol version 5 may have [`Limit::LargeTransactionBytes`].
+/// any log. A large entry may have [`Limit::LargeTransactionBytes`].
 pub const MAX_ENTRY_BYTES: usize = 10 << 20;
 
 /// Why a request was rejected. It changed nothing. Variants are stable: their order is the wire and disk format.

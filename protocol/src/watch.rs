@@ -1,7 +1,7 @@
 //! Watch streams (docs/design/watches.md).
 //!
 //! A client turns a connection into a watch stream with
-//! [`OpenWatchStream`](crate::extension::ExtensionRequest::OpenWatchStream). After the response, it sends frames
+//! [`OpenWatchStream`](crate::Request::OpenWatchStream). After the response, it sends frames
 //! of [`WatchRequest`], and the node sends frames of [`WatchResponse`] and keepalives.
 //!
 //! A watch is a cursor: `upto` says that all of its events up to that version have been sent. The client resumes

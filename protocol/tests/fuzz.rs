@@ -8,18 +8,16 @@ use std::str::FromStr;
 
 use bytes::{Bytes, BytesMut};
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
-use quorumkv_protocol::client::{RequestEnvelope, ResponseEnvelope};
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};
 use quorumkv_protocol::frame::{self, FrameDecoder, FrameError};
 use quorumkv_protocol::hello::{Hello, HelloReply};
-use quorumkv_protocol::login::{AnyHelloReply, Credentials, LoginProof};
+use quorumkv_protocol::login::{Credentials, LoginProof};
 use quorumkv_protocol::membership::{ChangeRequest, Configuration, Refusal};
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_protocol::transaction::{Path, Transaction};
 use quorumkv_protocol::watch::{WatchRequest, WatchResponse};
-use quorumkv_protocol::{ClientId, ClusterId, NodeId};
+use quorumkv_protocol::{ClientId, ClusterId, NodeId, RequestEnvelope, ResponseEnvelope};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -51,12 +49,9 @@ fn decode_as_everything(bytes: &[u8]) {
     decode::<HelloReply>(bytes);
     decode::<RequestEnvelope>(bytes);
     decode::<ResponseEnvelope>(bytes);
-    decode::<AnyRequestEnvelope>(bytes);
-    decode::<AnyResponseEnvelope>(bytes);
-    decode::<PeerEnvelope>(bytes);
-    decode::<Entry>(bytes);
-    decode::<Body>(bytes);
     decode::<PeerEnvelope<Mutation>>(bytes);
+    decode::<Entry<Mutation>>(bytes);
+    decode::<Body<Mutation>>(bytes);
     decode::<Mutation>(bytes);
     decode::<WatchRequest>(bytes);
     decode::<WatchResponse>(bytes);
@@ -75,10 +70,10 @@ fn all_encoded<T: Serialize>(messages: impl IntoIterator<Item = T>) -> Vec<Vec<u
     messages.into_iter().map(|message| encoded(&message)).collect()
 }
 
-fn requests() -> Vec<AnyRequestEnvelope> {
-    let envelope = |body| AnyRequestEnvelope { correlation: 300, timeout_ms: 70_000, body };
-    let extensions = samples::extension::requests().into_iter().map(AnyRequest::Extension);
-    samples::requests().into_iter().map(AnyRequest::Base).chain(extensions).map(envelope).collect()
+fn requests() -> Vec<RequestEnvelope> {
+    let envelope = |body| RequestEnvelope { correlation: 300, timeout_ms: 70_000, body };
+    let extensions = samples::extension::requests().into_iter();
+    samples::requests().into_iter().chain(extensions).map(envelope).collect()
 }
 
 #[test]
@@ -95,26 +90,26 @@ fn hello_reply() {
 #[test]
 fn login() {
     let mut samples = all_encoded(samples::login::credentials());
-    samples.extend(all_encoded(samples::login::replies().into_iter().map(AnyHelloReply::Extension)));
+    samples.extend(all_encoded(samples::login::replies()));
     samples.push(encoded(&samples::login::proof()));
     fuzz!(samples, |case: &mut Case| {
         decode::<Credentials>(&case.bytes);
-        decode::<AnyHelloReply>(&case.bytes);
+        decode::<HelloReply>(&case.bytes);
         decode::<LoginProof>(&case.bytes);
     });
 }
 
 #[test]
 fn request() {
-    fuzz!(all_encoded(requests()), |case: &mut Case| decode::<AnyRequestEnvelope>(&case.bytes));
+    fuzz!(all_encoded(requests()), |case: &mut Case| decode::<RequestEnvelope>(&case.bytes));
 }
 
 #[test]
 fn response() {
-    let envelope = |body| AnyResponseEnvelope { correlation: 300, body };
-    let extensions = samples::extension::responses().into_iter().map(AnyResponse::Extension);
-    let responses = samples::responses().into_iter().map(AnyResponse::Base).chain(extensions);
-    fuzz!(all_encoded(responses.map(envelope)), |case: &mut Case| decode::<AnyResponseEnvelope>(&case.bytes));
+    let envelope = |body| ResponseEnvelope { correlation: 300, body };
+    let extensions = samples::extension::responses().into_iter();
+    let responses = samples::responses().into_iter().chain(extensions);
+    fuzz!(all_encoded(responses.map(envelope)), |case: &mut Case| decode::<ResponseEnvelope>(&case.bytes));
 }
 
 #[test]
@@ -122,7 +117,6 @@ fn peer_message() {
     let envelope = |body| PeerEnvelope { correlation: 300, body };
     let samples = all_encoded(samples::peer_messages().into_iter().map(envelope));
     fuzz!(samples, |case: &mut Case| {
-        decode::<PeerEnvelope>(&case.bytes);
         decode::<PeerEnvelope<Mutation>>(&case.bytes);
     });
 }
@@ -132,14 +126,14 @@ fn entry() {
     let id = samples::entry_id(300, 70_000);
     let entries = samples::bodies().into_iter().map(|body| Entry { id, body: body.into() });
     fuzz!(all_encoded(entries), |case: &mut Case| {
-        decode::<Entry>(&case.bytes);
+        decode::<Entry<Mutation>>(&case.bytes);
     });
 }
 
 /// The body of an entry: the log has its id.
 #[test]
 fn entry_body() {
-    fuzz!(all_encoded(samples::bodies()), |case: &mut Case| decode::<Body>(&case.bytes));
+    fuzz!(all_encoded(samples::bodies()), |case: &mut Case| decode::<Body<Mutation>>(&case.bytes));
 }
 
 /// The body of an entry of kvd.
@@ -300,6 +294,6 @@ fn frames_of_tiny_elements_stay_within_the_allowance() {
     // As many as there may be, each with the smallest configuration.
     let entry = [0, 0, 0, 8, 2, 0, 0, 0, 0, 0, 0, 0];
     let configurations = [heads[2], &entry.repeat(16_384), &[0]].concat();
-    assert!(frame::decode::<PeerEnvelope>(&configurations).is_ok());
+    assert!(frame::decode::<PeerEnvelope<Mutation>>(&configurations).is_ok());
     decode_as_everything(&configurations);
 }

@@ -15,7 +15,7 @@ from suites import ROOT
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 # The release from which clusters are upgraded.
-EARLIER = "20af8ee"
+EARLIER = "4109bfa"
 FIRST_SEED = 1000
 FAULTS_PER_SLICE = 100
 # The chaos test's exit statuses.

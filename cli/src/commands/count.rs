@@ -22,7 +22,7 @@ pub(crate) struct CountArguments {
 struct CountJson {
     count: String,
     /// The version of the count, if it comes from a single snapshot.
-    version: Option<String>,
+    version: String,
 }
 
 pub(crate) async fn run(
@@ -42,7 +42,8 @@ pub(crate) async fn run(
     };
     match output.format {
         Format::Table | Format::Raw => output.line(&count.keys.to_string()),
-        Format::Json => output
-            .json(&CountJson { count: count.keys.to_string(), version: count.at.map(|at| at.to_string()) }),
+        Format::Json => {
+            output.json(&CountJson { count: count.keys.to_string(), version: count.at.to_string() })
+        }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct StateArguments {
 }
 
 impl StateArguments {
-    /// Whether a version is given, which older nodes do not support.
+    /// Whether a version is given.
     pub(crate) const fn has_version(self) -> bool {
         self.at.is_some() || self.since.is_some()
     }
@@ -53,7 +53,7 @@ pub(crate) struct SpanArguments {
 }
 
 impl SpanArguments {
-    /// Whether a bound is given, which older nodes do not support.
+    /// Whether a bound is given.
     pub(crate) const fn has_bounds(&self) -> bool {
         self.from.is_some() || self.to.is_some()
     }

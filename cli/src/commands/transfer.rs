@@ -104,7 +104,7 @@ pub(crate) async fn put(client: &Client, record: Record, timeout: Duration) -> R
     Ok(request(client, timeout, put).await.map(drop)?)
 }
 
-/// As [`write()`], for an idempotent request of protocol version 4.
+/// As [`write()`], for an idempotent request that the cluster may reject.
 pub(crate) async fn request<T, F: Future<Output = Result<T, RequestError>>>(
     client: &Client,
     timeout: Duration,

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorumkv_protocol::client::{Request, Response, Write, WriteRequest};
-use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS};
-use quorumkv_protocol::{ClusterId, ErrorCode};
+use quorumkv_protocol::client::{Write, WriteRequest};
+use quorumkv_protocol::{ClusterId, ErrorCode, Request, Response};
 use serde_json::Value;
 
 use crate::fake::{FakeNode, failed};
@@ -249,39 +248,6 @@ fn a_backup_whose_snapshot_is_lost_restarts() {
     let ran = kvctl_at(&[&node], &["backup", path(&file)]);
     assert!(ran.code == 0 && ran.stderr.contains("restarting the backup"), "{}", ran.stderr);
     assert_eq!(kvctl_at(&[&node], &["backup", "--check", path(&file)]).text(), "2501\n");
-}
-
-#[test]
-fn nodes_of_the_first_release_are_not_asked_for_snapshots() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("all");
-    let old = FakeNode::of_version(1, 1, |request| match request {
-        Request::ScanSnapshot { .. } => panic!("it does not know this request"),
-        _ => None,
-    });
-    let ran = kvctl_at(&[&old], &["backup", path(&file)]);
-    assert!(ran.code == 1 && ran.stderr.contains("upgrade"), "{}", ran.stderr);
-    assert!(files(folder.path()).is_empty());
-    let new = filled(5);
-    for _ in 0..4 {
-        assert_eq!(kvctl_at(&[&old, &new], &["backup", path(&file)]).all(), "exit 0\n6\n");
-    }
-}
-
-#[test]
-fn nodes_without_leases_give_the_same_backup_and_take_a_restore() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("all");
-    let expected = back_up(&filled(2_500), &file);
-    for protocol in [KEEPS_SNAPSHOTS, LISTS_KEYS] {
-        let [old, empty] = [1, 2].map(|id| FakeNode::of_version(protocol, id, |_| None));
-        fill(&old, 2_500);
-        let summary = back_up(&old, &file);
-        for member in ["quorumkv_backup", "checksum", "metadata_checksum"] {
-            assert_eq!(summary[member], expected[member]);
-        }
-        assert_eq!(kvctl_at(&[&empty], &["restore", path(&file)]).all(), "exit 0\n2501\n");
-    }
 }
 
 #[test]

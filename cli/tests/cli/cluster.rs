@@ -1,9 +1,9 @@
 //! status, leader, kill and kill-leader.
 
 use expect_test::expect;
-use quorumkv_protocol::client::{MemberStatus, Members, NodeRole, Request, Response};
+use quorumkv_protocol::client::{MemberStatus, Members, NodeRole};
 use quorumkv_protocol::membership::Member;
-use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Request, Response, Version};
 
 use crate::fake::{CLUSTER, FakeNode, failed};
 use crate::run::{RunOutput, kvctl_at, unused_address};
@@ -54,9 +54,9 @@ fn a_healthy_cluster_is_a_table_and_0() {
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     expect![[r#"
         NODE ENDPOINT ROLE EPOCH LEADER COMMITTED APPLIED LAG SYNC P99 ZOOKEEPER VERSION
-        a100000000000000 <node1> leader 3 itself 41 40 0 1.23 ms connected 0.1.0
-        a200000000000000 <node2> follower 3 <node1> 41 40 1 1.23 ms connected 0.1.0
-        b300000000000000 <node3> follower 3 <node1> 41 40 2 1.23 ms connected 0.1.0"#]]
+        a100000000000000 <node1> leader 3 itself 41 40 0 1.23 ms connected 0.3.0
+        a200000000000000 <node2> follower 3 <node1> 41 40 1 1.23 ms connected 0.3.0
+        b300000000000000 <node3> follower 3 <node1> 41 40 2 1.23 ms connected 0.3.0"#]]
     .assert_eq(&words.join("\n"));
 }
 
@@ -111,7 +111,7 @@ fn status_in_json_has_everything() {
               },
               "sync_p99_us": "1234",
               "uptime_s": "60",
-              "version": "0.1.0",
+              "version": "0.3.0",
               "zookeeper": "connected"
             }
           ],

@@ -1,8 +1,7 @@
 //! Exit codes and messages of errors.
 
 use expect_test::expect;
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Request, Response};
+use quorumkv_protocol::{ErrorCode, Request, Response};
 
 use crate::fake::{FakeNode, failed};
 use crate::run::{kvctl, kvctl_at, unused_address};
@@ -50,11 +49,7 @@ fn refusing(code: ErrorCode) -> FakeNode {
         Request::Write(_) | Request::Get { .. } | Request::Scan { .. } | Request::ScanSnapshot { .. } => {
             Some(failed(code, "not today"))
         }
-        Request::Status
-        | Request::Stop { .. }
-        | Request::Members
-        | Request::Change { .. }
-        | Request::Drain { .. } => None,
+        _ => None,
     })
 }
 

@@ -9,15 +9,10 @@ use std::sync::{Arc, Mutex};
 use bytes::{Bytes, BytesMut};
 use quorumkv_protocol::access::{Proof, Rights, SecurityMode, SecurityStatus, Whoami};
 use quorumkv_protocol::client::{
-    Consistency, Failure, Got, Item, NodeRole, NodeStatus, Request, Response, Scanned, SnapshotPage,
-    Versioned, Write, Written,
+    Consistency, CountCursor, CountStep, Failure, Got, Item, KeyItem, KeyPage, NodeRole, NodeStatus, Scanned,
+    SnapshotPage, Versioned, Write, WriteOutcome, Written,
 };
-use quorumkv_protocol::entry::Outcome;
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
-use quorumkv_protocol::extension::{
-    AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, CountCursor, CountStep,
-    ExtensionRequest, ExtensionResponse, KeyItem, KeyPage,
-};
 use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
 use quorumkv_protocol::history::{ClusterSettings, HistoryStatus};
@@ -25,7 +20,10 @@ use quorumkv_protocol::lease::{LeaseAnswer, LeaseStatus};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{KeyValue, Projection, RangePage, RangeRequest, RangeResult};
-use quorumkv_protocol::{ClusterId, Epoch, ErrorCode, LeaseId, NodeId, Version};
+use quorumkv_protocol::{
+    ClusterId, Epoch, ErrorCode, LeaseId, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope,
+    Version,
+};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(7);
 
@@ -45,7 +43,7 @@ struct State {
     status: NodeStatus,
     script: Script,
     /// The response to every extension, instead of that of the store.
-    canned: Option<ExtensionResponse>,
+    canned: Option<Response>,
     store: BTreeMap<Bytes, Versioned>,
     /// The requested snapshots, by number.
     snapshots: Vec<(Version, BTreeMap<Bytes, Versioned>)>,
@@ -62,15 +60,6 @@ impl FakeNode {
 
     /// A node that answers by `script` where that answers, and from its store otherwise.
     pub(crate) fn scripted(
-        id: u64,
-        script: impl FnMut(&Request) -> Option<Response> + Send + 'static,
-    ) -> Self {
-        Self::of_version(VERSIONS.highest, id, script)
-    }
-
-    /// The same with this version of the protocol.
-    pub(crate) fn of_version(
-        protocol: u16,
         id: u64,
         script: impl FnMut(&Request) -> Option<Response> + Send + 'static,
     ) -> Self {
@@ -93,14 +82,14 @@ impl FakeNode {
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let (stream, state) = (stream.expect("a connection comes in"), Arc::clone(&shared));
-                std::thread::spawn(move || serve(stream, protocol, &state));
+                std::thread::spawn(move || serve(stream, &state));
             }
         });
         Self { address, state }
     }
 
-    /// Answers every extension with this response from now on.
-    pub(crate) fn answer_with(&self, response: ExtensionResponse) {
+    /// Answers every request but plain reads, writes and controls with this response from now on.
+    pub(crate) fn answer_with(&self, response: Response) {
         self.state.lock().unwrap().canned = Some(response);
     }
 
@@ -153,7 +142,7 @@ fn status(node: NodeId, address: &str) -> NodeStatus {
         zookeeper: "connected".to_owned(),
         ready: true,
         remarks: String::new(),
-        software: "0.1.0".to_owned(),
+        software: "0.3.0".to_owned(),
         uptime_s: 60,
         members: vec![Member { node, address: address.to_owned() }],
         takeover: None,
@@ -194,44 +183,41 @@ impl State {
             Request::Members | Request::Change { .. } | Request::Drain { .. } => {
                 panic!("a script has to answer this")
             }
+            request => self.answer_rejectable(request),
         }
     }
 
-    fn answer_extension(&self, request: ExtensionRequest) -> ExtensionResponse {
+    fn answer_rejectable(&self, request: Request) -> Response {
         if let Some(response) = &self.canned {
             return response.clone();
         }
         let at = Version::new(self.version);
         match request {
-            ExtensionRequest::ScanKeys { prefix, after, limit, .. } => {
+            Request::ScanKeys { prefix, after, limit, .. } => {
                 let page = scan(&self.store, at, &prefix, after.as_ref(), limit as usize);
                 let key = |item: Item| KeyItem { key: item.key, version: item.value.version };
-                ExtensionResponse::Keys(KeyPage {
+                Response::Keys(KeyPage {
                     items: page.items.into_iter().map(key).collect(),
                     more: page.more,
                     at,
                 })
             }
-            ExtensionRequest::Count { prefix, cursor, .. } => {
+            Request::Count { prefix, cursor, .. } => {
                 let after = cursor.map(|cursor| cursor.after);
                 let page = scan(&self.store, at, &prefix, after.as_ref(), MAX_SNAPSHOT_ITEMS);
                 let last = page.items.last().filter(|_| page.more);
                 let next = last.map(|item| CountCursor { snapshot: 0, after: item.key.clone() });
-                ExtensionResponse::Counted(CountStep { keys: page.items.len() as u64, next, at })
+                Response::Counted(CountStep { keys: page.items.len() as u64, next, at })
             }
-            ExtensionRequest::HistoryStatus => ExtensionResponse::HistoryStatus(HistoryStatus {
-                settings: ClusterSettings::default(),
-                at,
-                bytes: 0,
-            }),
-            ExtensionRequest::Lease(_) => {
+            Request::HistoryStatus => {
+                Response::HistoryStatus(HistoryStatus { settings: ClusterSettings::default(), at, bytes: 0 })
+            }
+            Request::Lease(_) => {
                 let lease = LeaseStatus { id: LeaseId::new(1), ttl_ms: 60_000, remaining_ms: 1 };
-                ExtensionResponse::Lease(LeaseAnswer { leases: vec![lease], more: false })
+                Response::Lease(LeaseAnswer { leases: vec![lease], more: false })
             }
-            ExtensionRequest::Whoami => {
-                ExtensionResponse::Whoami(Whoami::unnamed(Proof::Anonymous, &Rights::anonymous()))
-            }
-            ExtensionRequest::Security => ExtensionResponse::Security(SecurityStatus {
+            Request::Whoami => Response::Whoami(Whoami::unnamed(Proof::Anonymous, &Rights::anonymous())),
+            Request::Security => Response::Security(SecurityStatus {
                 tls: SecurityMode::Off,
                 login: SecurityMode::Off,
                 plain_connections: 1,
@@ -245,7 +231,7 @@ impl State {
     }
 
     /// Serves an export as a snapshot, which a script may answer.
-    fn export(&mut self, ExportRequest { prefix, cursor }: ExportRequest) -> AnyResponse {
+    fn export(&mut self, ExportRequest { prefix, cursor }: ExportRequest) -> Response {
         let (snapshot, after) = cursor.map_or((None, None), |cursor| (Some(cursor.snapshot), cursor.key));
         let response = self.answer(Request::ScanSnapshot { snapshot, prefix, after, limit: u32::MAX });
         let Response::SnapshotScanned(SnapshotPage { snapshot, page }) = response else {
@@ -255,12 +241,11 @@ impl State {
         let next = last.map(|item| ExportCursor { snapshot, lease: None, key: Some(item.key.clone()) });
         let item = |Item { key, value }| KeyMeta::default().item(key, value.value, value.version);
         let (items, settings) = (page.items.into_iter().map(item).collect(), ClusterSettings::default());
-        ExtensionResponse::Exported(ExportPage { at: page.at, settings, leases: Vec::new(), items, next })
-            .into()
+        Response::Exported(ExportPage { at: page.at, settings, leases: Vec::new(), items, next })
     }
 
     /// Serves a range as a scan, which a script may answer if it has values. Keys below `leased/` have a lease.
-    fn range(&mut self, RangeRequest { span, options, .. }: RangeRequest) -> AnyResponse {
+    fn range(&mut self, RangeRequest { span, options, .. }: RangeRequest) -> Response {
         let after = self.store.range::<Bytes, _>(..span.start()).next_back().map(|(key, _)| key.clone());
         let (prefix, consistency) = (Bytes::new(), Consistency::Quorum);
         let response = if options.projection == Projection::Keys {
@@ -277,13 +262,13 @@ impl State {
         };
         let items: Vec<_> = items.into_iter().filter(|item| span.contains(&item.key)).map(item).collect();
         let result = RangeResult { count: items.len() as u64, items, more };
-        ExtensionResponse::Range(RangePage { result, at, snapshot: None }).into()
+        Response::Range(RangePage { result, at, snapshot: None })
     }
 
-    fn put(&mut self, key: Bytes, value: Bytes) -> Outcome {
+    fn put(&mut self, key: Bytes, value: Bytes) -> WriteOutcome {
         self.version += 1;
         self.store.insert(key, Versioned { version: Version::new(self.version), value });
-        Outcome::Applied
+        WriteOutcome::Applied
     }
 
     fn write(&mut self, write: Write) -> Written {
@@ -291,12 +276,12 @@ impl State {
             Write::Put { key, value } => self.put(key, value),
             Write::Delete { key } if self.store.remove(&key).is_some() => {
                 self.version += 1;
-                Outcome::Applied
+                WriteOutcome::Applied
             }
-            Write::Delete { .. } => Outcome::NotFound,
+            Write::Delete { .. } => WriteOutcome::NotFound,
             Write::CompareAndSet { key, expected, value } => {
                 let actual = self.store.get(&key).map_or(Version::ZERO, |held| held.version);
-                if actual == expected { self.put(key, value) } else { Outcome::Mismatch { actual } }
+                if actual == expected { self.put(key, value) } else { WriteOutcome::Mismatch { actual } }
             }
         };
         Written { outcome, version: Version::new(self.version), leader: None }
@@ -318,26 +303,44 @@ fn scan(
     Scanned { items, more: matching.next().is_some(), at }
 }
 
+/// The address of a node that refuses every Hello with the words of a release before the floor.
+pub(crate) fn refusing_as_0_2() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            next_frame(&mut stream, &mut BytesMut::new());
+            let message =
+                "no common protocol version: this node speaks 1 to 4, the other side 5 to 6".to_owned();
+            send(&mut stream, &HelloReply::Refused { code: ErrorCode::UnsupportedVersion, message });
+        }
+    });
+    address
+}
+
 /// Serves a connection until the other side closes it.
-fn serve(mut stream: TcpStream, protocol: u16, state: &Mutex<State>) {
+fn serve(mut stream: TcpStream, state: &Mutex<State>) {
     let mut inbox = BytesMut::new();
     let Some(body) = next_frame(&mut stream, &mut inbox) else { return };
     let _hello: Hello = frame::decode(&body).expect("kvctl says Hello");
     let node = state.lock().unwrap().status.node;
     let limits = Limits { value: 1 << 20, ..Limits::DEFAULT };
-    let welcome =
-        Welcome { version: protocol, cluster: Some(CLUSTER), node, committed: Version::new(41), limits };
+    let welcome = Welcome {
+        version: VERSIONS.highest,
+        cluster: Some(CLUSTER),
+        node,
+        committed: Version::new(41),
+        limits,
+    };
     send(&mut stream, &HelloReply::Welcome(welcome));
     while let Some(body) = next_frame(&mut stream, &mut inbox) {
-        let envelope: AnyRequestEnvelope = frame::decode(&body).expect("kvctl sends requests");
-        assert!(envelope.body.since() <= protocol, "protocol version {protocol} has no {envelope:?}");
-        let body: AnyResponse = match envelope.body {
-            AnyRequest::Base(request) => state.lock().unwrap().answer(request).into(),
-            AnyRequest::Extension(ExtensionRequest::Export(request)) => state.lock().unwrap().export(request),
-            AnyRequest::Extension(ExtensionRequest::Range(request)) => state.lock().unwrap().range(request),
-            AnyRequest::Extension(request) => state.lock().unwrap().answer_extension(request).into(),
+        let envelope: RequestEnvelope = frame::decode(&body).expect("kvctl sends requests");
+        let body = match envelope.body {
+            Request::Export(request) => state.lock().unwrap().export(request),
+            Request::Range(request) => state.lock().unwrap().range(request),
+            request => state.lock().unwrap().answer(request),
         };
-        send(&mut stream, &AnyResponseEnvelope { correlation: envelope.correlation, body });
+        send(&mut stream, &ResponseEnvelope { correlation: envelope.correlation, body });
     }
 }
 

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use quorumkv_protocol::client::Request;
-use quorumkv_protocol::{ClusterId, ErrorCode};
+use quorumkv_protocol::{ClusterId, ErrorCode, Request};
 
 use crate::backup::{files, filled, path};
 use crate::fake::{FakeNode, failed};

@@ -1,8 +1,7 @@
-//! `count`, `scan --keys-only`, and the deletions that list keys, against nodes of every protocol version.
+//! `count`, `scan --keys-only`, and the deletions that list keys.
 
 use expect_test::expect;
-use quorumkv_protocol::client::{Request, Response};
-use quorumkv_protocol::hello::{KEEPS_SNAPSHOTS, LISTS_KEYS, VERSIONS};
+use quorumkv_protocol::{Request, Response};
 
 use crate::fake::FakeNode;
 use crate::run::{kvctl, kvctl_at, unused_address};
@@ -10,13 +9,12 @@ use crate::run::{kvctl, kvctl_at, unused_address};
 /// More keys than the fake node puts into two pages or steps.
 const USERS: usize = 2_500;
 
-/// A node that answers a request for values with an invalid response, if its version has requests without
-/// them.
-fn node(protocol: u16) -> FakeNode {
-    let node = FakeNode::of_version(protocol, 1, move |request| {
+/// A node that answers a request for values with an invalid response.
+fn node() -> FakeNode {
+    let node = FakeNode::scripted(1, |request| {
         let reads_values =
             matches!(request, Request::Get { .. } | Request::Scan { .. } | Request::ScanSnapshot { .. });
-        (reads_values && protocol >= LISTS_KEYS).then_some(Response::Permitted)
+        reads_values.then_some(Response::Permitted)
     });
     node.hold(&b"a\xff"[..], "bytes");
     node.hold("ab", "text");
@@ -26,50 +24,48 @@ fn node(protocol: u16) -> FakeNode {
 }
 
 #[test]
-fn nodes_of_every_version_give_the_same_responses() {
-    for protocol in [1, KEEPS_SNAPSHOTS, LISTS_KEYS] {
-        let node = node(protocol);
-        let transcript = [
-            "count user/",
-            "count user/ --consistency local -o table",
-            "count",
-            "count none -o json",
-            "count user/ -o json",
-            "del --prefix user/ --dry-run",
-            "del ab user/ --dry-run",
-            "del --prefix user/1",
-            "count user/",
-        ]
-        .map(|line| kvctl_at(&[&node], &line.split(' ').collect::<Vec<_>>()).all())
-        .concat();
-        expect![[r#"
-            exit 0
-            2500
-            exit 0
-            2500
-            exit 0
-            2503
-            exit 0
-            {"count":"0","version":"2544"}
-            exit 0
-            {"count":"2500","version":"2544"}
-            exit 0
-            2500
-            exit 3
-            1
-            kvctl: no key user/; `kvctl del --prefix PREFIX` deletes all keys that begin with PREFIX, which needs no *
-            exit 0
-            1000
-            exit 0
-            1500
-        "#]]
+fn keys_are_counted_and_deleted_without_their_values() {
+    let node = node();
+    let transcript = [
+        "count user/",
+        "count user/ --consistency local -o table",
+        "count",
+        "count none -o json",
+        "count user/ -o json",
+        "del --prefix user/ --dry-run",
+        "del ab user/ --dry-run",
+        "del --prefix user/1",
+        "count user/",
+    ]
+    .map(|line| kvctl_at(&[&node], &line.split(' ').collect::<Vec<_>>()).all())
+    .concat();
+    expect![[r#"
+        exit 0
+        2500
+        exit 0
+        2500
+        exit 0
+        2503
+        exit 0
+        {"count":"0","version":"2544"}
+        exit 0
+        {"count":"2500","version":"2544"}
+        exit 0
+        2500
+        exit 3
+        1
+        kvctl: no key user/; `kvctl del --prefix PREFIX` deletes all keys that begin with PREFIX, which needs no *
+        exit 0
+        1000
+        exit 0
+        1500
+    "#]]
         .assert_eq(&transcript);
-    }
 }
 
 #[test]
 fn a_scan_lists_keys_without_their_values() {
-    let node = node(VERSIONS.highest);
+    let node = node();
     let run = |line: &str| kvctl_at(&[&node], &line.split(' ').collect::<Vec<_>>());
     let transcript = [
         "scan a --keys-only -o json",
@@ -94,8 +90,8 @@ fn a_scan_lists_keys_without_their_values() {
 }
 
 #[test]
-fn an_old_node_answers_at_once_while_another_endpoint_is_down() {
-    let node = node(1);
+fn a_node_counts_at_once_while_another_endpoint_is_down() {
+    let node = node();
     let ran = kvctl(&["-e", &format!("{},{}", unused_address(), node.address), "count", "user/"]);
     assert_eq!(ran.all(), "exit 0\n2500\n");
 }
@@ -104,8 +100,8 @@ fn an_old_node_answers_at_once_while_another_endpoint_is_down() {
 fn a_count_restarts_when_its_snapshot_is_lost_but_not_forever() {
     for (losses, expected) in [(3, "exit 0\n2500\n"), (4, "exit 1\nkvctl: the count did not finish")] {
         let mut left = losses;
-        let node = FakeNode::of_version(KEEPS_SNAPSHOTS, 1, move |request| {
-            let is_lost = left > 0 && matches!(request, Request::ScanSnapshot { snapshot: Some(_), .. });
+        let node = FakeNode::scripted(1, move |request| {
+            let is_lost = left > 0 && matches!(request, Request::Count { cursor: Some(_), .. });
             left -= u32::from(is_lost);
             is_lost.then_some(Response::SnapshotGone)
         });

@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorumkv_protocol::client::{Request, Response, Written};
-use quorumkv_protocol::entry::Outcome;
-use quorumkv_protocol::{ErrorCode, Version};
+use quorumkv_protocol::client::{WriteOutcome, Written};
+use quorumkv_protocol::{ErrorCode, Request, Response, Version};
 
 use crate::backup::{filled, path};
 use crate::fake::{FakeNode, failed};
@@ -69,7 +68,7 @@ fn a_restore_fails_if_the_cluster_exits_with_fewer_or_more_keys() {
     let file = written_by(&filled(10), &["backup"], folder.path());
     let restore = |node| kvctl_at(&[node], &["restore", path(&file)]);
 
-    let applied = Written { outcome: Outcome::Applied, version: Version::new(42), leader: None };
+    let applied = Written { outcome: WriteOutcome::Applied, version: Version::new(42), leader: None };
     let losing = intercepting("k/00003", Response::Written(applied));
     let ran = restore(&losing);
     assert!(ran.code == 1 && ran.stderr.contains("has 10 keys: another client has deleted"), "{}", ran.all());

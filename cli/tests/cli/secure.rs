@@ -114,10 +114,9 @@ fn nodes_without_logins_serve_a_user_as_anonymous() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("secret");
     fs::write(&file, "a long password\n").unwrap();
-    for node in [FakeNode::start(), FakeNode::of_version(2, 1, |_| None)] {
-        let ran = kvctl_at(&[&node], &["whoami", "--user", "web", "--secret-file", file.to_str().unwrap()]);
-        assert_eq!(ran.all(), "exit 0\n-\tanonymous\t-\t--read '' --write '' --operate\n");
-    }
+    let node = FakeNode::start();
+    let ran = kvctl_at(&[&node], &["whoami", "--user", "web", "--secret-file", file.to_str().unwrap()]);
+    assert_eq!(ran.all(), "exit 0\n-\tanonymous\t-\t--read '' --write '' --operate\n");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Request, Write};
+use quorumkv_protocol::client::Write;
+use quorumkv_protocol::{ErrorCode, Request};
 
 use crate::fake::{FakeNode, failed};
 use crate::run::{kvctl_at, kvctl_with};

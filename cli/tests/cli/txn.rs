@@ -1,21 +1,19 @@
-//! Transactions, and the other requests of protocol version 4: their output and their exit codes.
+//! Transactions, and the other requests that the cluster may reject: their output and their exit codes.
 
 use expect_test::expect;
 use quorumkv_protocol::command::CommandResult;
-use quorumkv_protocol::extension::ExtensionResponse;
-use quorumkv_protocol::hello::LISTS_KEYS;
 use quorumkv_protocol::range::{KeyValue, RangeResult};
 use quorumkv_protocol::transaction::Path;
-use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
+use quorumkv_protocol::{LeaseId, Limit, Rejection, Response, Version};
 
-use crate::fake::FakeNode;
-use crate::run::{kvctl_at, kvctl_with};
+use crate::fake::{FakeNode, refusing_as_0_2};
+use crate::run::{kvctl, kvctl_at, kvctl_with};
 
 const TEXT: &str = "if absent(k)\nthen put k new\nelse get k\nend\n";
 
-fn executed(path: u64, reads: Vec<RangeResult>, reads_lost: bool) -> ExtensionResponse {
+fn executed(path: u64, reads: Vec<RangeResult>, reads_lost: bool) -> Response {
     let (version, path) = (Version::new(42), Path(path));
-    ExtensionResponse::Executed(CommandResult { version, path, deleted: 0, reads, reads_lost, leader: None })
+    Response::Executed(CommandResult { version, path, deleted: 0, reads, reads_lost, leader: None })
 }
 
 #[test]
@@ -77,10 +75,13 @@ fn every_rejection_has_its_exit_code_and_its_reason() {
 }
 
 #[test]
-fn an_older_node_is_named_by_the_commands_that_it_lacks() {
-    let node = FakeNode::of_version(LISTS_KEYS, 1, |_| None);
+fn every_command_says_how_to_upgrade_a_node_before_0_3() {
+    let node = refusing_as_0_2();
     for arguments in [
         &["txn", TEXT][..],
+        &["get", "a"],
+        &["put", "k", "v"],
+        &["backup", "-"],
         &["get", "a", "b"],
         &["scan", "--reverse"],
         &["count", "--from", "a"],
@@ -90,7 +91,11 @@ fn an_older_node_is_named_by_the_commands_that_it_lacks() {
         &["lock", "name"],
         &["watch", "k", "--rev", "3"],
     ] {
-        let ran = kvctl_at(&[&node], arguments);
-        assert!(ran.code == 4 && ran.stderr.contains("upgrade kvd"), "{arguments:?}: {}", ran.all());
+        let ran = kvctl(&[&["-e", &node], arguments].concat());
+        assert!(
+            ran.code != 0 && ran.stderr.contains("upgrade through 0.3.0"),
+            "{arguments:?}: {}",
+            ran.all()
+        );
     }
 }

@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::Stdio;
 
 use expect_test::expect;
-use quorumkv_protocol::client::{Consistency, Evidence, Got, Request, Response, Rule, Versioned, Witness};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::client::{Consistency, Evidence, Got, Rule, Versioned, Witness};
+use quorumkv_protocol::{EntryId, Epoch, NodeId, Request, Response, Version};
 
 use crate::fake::FakeNode;
 use crate::run::{command, kvctl, kvctl_at, kvctl_with};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorumkv_protocol::Version;
-use quorumkv_protocol::client::{Got, Request, Response, Versioned};
+use quorumkv_protocol::client::{Got, Versioned};
+use quorumkv_protocol::{Request, Response, Version};
 
 use crate::fake::FakeNode;
 use crate::run::{RunOutput, kvctl, kvctl_at, unused_address};
@@ -19,9 +19,14 @@ fn liar(lie: impl Fn(&bytes::Bytes) -> Option<Versioned> + Send + 'static) -> Fa
     })
 }
 
+/// A fake node knows no transactions.
 fn verify(node: &FakeNode, html: &Path, more: &[&str]) -> RunOutput {
     let html = html.to_str().expect("a path of text");
-    kvctl_at(&[node], &[&["verify", "--seconds", "1", "--clients", "4", "--html", html], more].concat())
+    kvctl_at(
+        &[node],
+        &[&["verify", "--workload", "basic", "--seconds", "1", "--clients", "4", "--html", html], more]
+            .concat(),
+    )
 }
 
 fn json(ran: &RunOutput) -> serde_json::Value {
@@ -50,20 +55,30 @@ fn a_correct_node_passes_and_is_cleaned_up() {
 }
 
 #[test]
-fn transactions_are_left_out_where_they_would_prevent_a_rollback_or_are_unknown() {
-    let place = tempfile::tempdir().expect("a directory");
+fn transactions_are_left_out_where_the_cluster_refuses_them_unless_they_are_required() {
+    let (node, place) = (FakeNode::start(), tempfile::tempdir().expect("a directory"));
+    let message = "not for this user".to_owned();
+    let code = quorumkv_protocol::ErrorCode::NotPermitted;
+    node.answer_with(Response::Failed(quorumkv_protocol::client::Failure {
+        code,
+        message,
+        leader: None,
+        evidence: None,
+    }));
     let html = place.path().join("v.html");
-    // Either fake node would panic on a transaction.
-    let released = FakeNode::of_version(3, 1, |_| None);
-    for (node, reason) in
-        [(&FakeNode::start(), "rules out a rollback"), (&released, "speaks protocol version 3")]
-    {
-        let ran = verify(node, &html, &["-o", "json"]);
-        let json = json(&ran);
-        assert_eq!((ran.code, &json["transactional"]["verdict"]), (0, &"skipped".into()), "{}", ran.all());
-        assert!(json["transactional"]["left_out"].as_str().is_some_and(|why| why.contains(reason)), "{json}");
-    }
-    let ran = verify(&released, &html, &["--workload", "full"]);
+    let run = |more: &[&str]| {
+        kvctl_at(
+            &[&node],
+            &[&["verify", "--seconds", "1", "--html", html.to_str().expect("text")], more].concat(),
+        )
+    };
+    let json = json(&run(&["-o", "json"]));
+    assert_eq!(json["transactional"]["verdict"], "skipped", "{json}");
+    assert!(
+        json["transactional"]["left_out"].as_str().is_some_and(|why| why.contains("not for this user")),
+        "{json}"
+    );
+    let ran = run(&["--workload", "full"]);
     assert!(ran.code != 0 && ran.stderr.contains("cannot run --workload full"), "{}", ran.all());
 }
 

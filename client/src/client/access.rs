@@ -1,13 +1,8 @@
 //! The requests about users, roles, and the security of a node.
 
-use quorumkv_protocol::Version;
-use quorumkv_protocol::access::{
-    AccessChange, AccessRows, AccessTable, Edit, Proof, Rights, SecurityStatus, Whoami,
-};
-use quorumkv_protocol::client::{Request, Response};
+use quorumkv_protocol::access::{AccessChange, AccessRows, AccessTable, Edit, SecurityStatus, Whoami};
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
-use quorumkv_protocol::login::LOGINS;
+use quorumkv_protocol::{Request, Response, Version};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
@@ -15,20 +10,13 @@ use crate::endpoint::Endpoint;
 use crate::error::{NodeError, ReadError};
 
 impl Client {
-    /// The user of this client and its rights, as one node knows them. At a node of a release without logins,
-    /// every client is anonymous.
+    /// The user of this client and its rights, as one node knows them.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn whoami(&self) -> Result<Whoami, ReadError> {
-        let request = |protocol| {
-            if protocol >= LOGINS { ExtensionRequest::Whoami.into() } else { Request::Status.into() }
-        };
-        match self.read_by_version(request).await? {
-            (_, AnyResponse::Extension(ExtensionResponse::Whoami(whoami))) => Ok(whoami),
-            (_, AnyResponse::Base(Response::Status(_))) => {
-                Ok(Whoami::unnamed(Proof::Anonymous, &Rights::anonymous()))
-            }
+        match self.read(Request::Whoami).await? {
+            (_, Response::Whoami(whoami)) => Ok(whoami),
             (endpoint, _) => Err(ReadError::UnexpectedAnswer(endpoint)),
         }
     }
@@ -37,12 +25,11 @@ impl Client {
     /// given endpoints.
     ///
     /// # Errors
-    /// See [`NodeError`]. A node of a release without logins is [`Unreachable`](NodeError::Unreachable), with
-    /// [`ConnectionFailure::Version`](crate::ConnectionFailure::Version).
+    /// See [`NodeError`].
     pub async fn security_status(&self, endpoint: &str) -> Result<SecurityStatus, NodeError> {
         let endpoint: Endpoint = endpoint.parse()?;
-        match self.request_node_any(&endpoint, ExtensionRequest::Security.into()).await? {
-            AnyResponse::Extension(ExtensionResponse::Security(status)) => Ok(status),
+        match self.request_node(&endpoint, Request::Security).await? {
+            Response::Security(status) => Ok(status),
             _ => Err(NodeError::UnexpectedAnswer(endpoint)),
         }
     }
@@ -71,8 +58,8 @@ impl Client {
         &self,
         keeps_snapshot: bool,
     ) -> Result<(Endpoint, AccessRows), RequestError> {
-        match self.request(ExtensionRequest::ReadAccess { keeps_snapshot }).await? {
-            (endpoint, ExtensionResponse::Access(rows)) => Ok((endpoint, rows)),
+        match self.request(Request::ReadAccess { keeps_snapshot }).await? {
+            (endpoint, Response::Access(rows)) => Ok((endpoint, rows)),
             (endpoint, _) => Err(RequestError::unexpected_answer(endpoint)),
         }
     }

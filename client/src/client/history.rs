@@ -1,11 +1,10 @@
 //! The history of keys: its settings, and the changes of one key.
 
 use bytes::Bytes;
-use quorumkv_protocol::Version;
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::history::{HistoryPage, HistoryRequest, HistoryStatus, Retention};
 use quorumkv_protocol::range::Span;
+use quorumkv_protocol::{Request, Response, Version};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
@@ -40,8 +39,8 @@ impl Client {
     /// # Errors
     /// See [`RequestError`].
     pub async fn history_status(&self) -> Result<HistoryStatus, RequestError> {
-        match self.request(ExtensionRequest::HistoryStatus).await? {
-            (_, ExtensionResponse::HistoryStatus(status)) => Ok(status),
+        match self.request(Request::HistoryStatus).await? {
+            (_, Response::HistoryStatus(status)) => Ok(status),
             (endpoint, _) => Err(RequestError::unexpected_answer(endpoint)),
         }
     }
@@ -59,9 +58,9 @@ impl Client {
     ) -> Result<HistoryPage, RequestError> {
         let key = key.into();
         Span::key(key.clone()).validate()?;
-        match self.request(ExtensionRequest::History(HistoryRequest { key, before, limit })).await? {
+        match self.request(Request::History(HistoryRequest { key, before, limit })).await? {
             // An empty page with `more` set has no version to continue from.
-            (_, ExtensionResponse::History(page)) if !page.more || !page.events.is_empty() => Ok(page),
+            (_, Response::History(page)) if !page.more || !page.events.is_empty() => Ok(page),
             (endpoint, _) => Err(RequestError::unexpected_answer(endpoint)),
         }
     }

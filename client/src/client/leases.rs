@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorumkv_protocol::client::KeyItem;
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse, KeyItem};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseKeysRequest, LeaseQuery, LeaseStatus};
 use quorumkv_protocol::transaction::Transaction;
-use quorumkv_protocol::{LeaseId, Limit, Version};
+use quorumkv_protocol::{LeaseId, Limit, Request, Response, Version};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
@@ -105,8 +105,8 @@ impl Client {
         loop {
             let after = keys.last().map(|item| item.key.clone());
             let request = LeaseKeysRequest { lease, after, limit: u32::MAX };
-            let page = match self.request(ExtensionRequest::LeaseKeys(request)).await? {
-                (_, ExtensionResponse::Keys(page)) if !page.more || !page.items.is_empty() => page,
+            let page = match self.request(Request::LeaseKeys(request)).await? {
+                (_, Response::Keys(page)) if !page.more || !page.items.is_empty() => page,
                 (endpoint, _) => return Err(RequestError::unexpected_answer(endpoint)),
             };
             keys.extend(page.items);
@@ -148,8 +148,8 @@ impl Client {
     }
 
     async fn query_leases(&self, query: LeaseQuery) -> Result<LeaseAnswer, RequestError> {
-        match self.request(ExtensionRequest::Lease(query)).await? {
-            (_, ExtensionResponse::Lease(answer)) => Ok(answer),
+        match self.request(Request::Lease(query)).await? {
+            (_, Response::Lease(answer)) => Ok(answer),
             (endpoint, _) => Err(RequestError::unexpected_answer(endpoint)),
         }
     }

@@ -1,10 +1,9 @@
 //! Reads a span of keys at one version, in pages.
 
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::range::{
     KeyValue, Order, Projection, RangeOptions, RangePage, RangeRequest, ReadPoint, Span,
 };
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{Rejection, Request, Response, Version};
 
 use crate::client::Client;
 use crate::client::keys::{Count, MAX_RESTARTS, is_snapshot_lost};
@@ -100,7 +99,7 @@ impl RangeQuery {
     pub async fn count(self) -> Result<Count, RequestError> {
         let options = RangeOptions { projection: Projection::Count, ..RangeOptions::default() };
         let (response, keys) = Self { options, limit: None, ..self }.collect().await?;
-        Ok(Count { keys, at: Some(response.at) })
+        Ok(Count { keys, at: response.at })
     }
 
     /// The pages, in sequence. With history, any node serves the next page. Without it, one node keeps a
@@ -142,7 +141,7 @@ pub struct SnapshotKeeper {
 impl SnapshotKeeper {
     /// Uses the snapshot, so that it lasts for another minute. A failure shows at the next page.
     pub async fn touch(&self) {
-        let _ = self.client.request_at(&self.holder, ExtensionRequest::Range(self.request.clone())).await;
+        let _ = self.client.request_at(&self.holder, Request::Range(self.request.clone())).await;
     }
 }
 
@@ -194,14 +193,14 @@ impl RangePages {
 
     async fn page(&mut self) -> Result<RangeResponse, RequestError> {
         self.rest.span.validate()?;
-        let request = ExtensionRequest::Range(self.request());
+        let request = Request::Range(self.request());
         let (endpoint, response) = match &self.holder {
             None => self.rest.client.request(request).await?,
             Some(holder) => (holder.clone(), self.rest.client.request_at(holder, request).await?),
         };
         let RangePage { result, at, snapshot } = match response {
             // An empty page with `more` set has no key to continue from.
-            ExtensionResponse::Range(page) if !page.result.more || !page.result.items.is_empty() => page,
+            Response::Range(page) if !page.result.more || !page.result.items.is_empty() => page,
             _ => return Err(RequestError::unexpected_answer(endpoint)),
         };
         let rest = &mut self.rest;

@@ -1,16 +1,13 @@
-//! Sends the requests of protocol version 4, and defines their error.
+//! Sends the requests that the cluster may reject, and defines their error.
 
-use quorumkv_protocol::client::Response;
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
-use quorumkv_protocol::hello::TRANSACTIONS;
-use quorumkv_protocol::{Certainty, ErrorCode, Rejection};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Request, Response};
 use thiserror::Error;
 
 use crate::client::Client;
 use crate::client::snapshot::of_node;
 use crate::endpoint::Endpoint;
-use crate::error::{Cause, ConnectionError, ConnectionFailure, ReadError, WriteError};
+use crate::error::{Cause, ConnectionError, ReadError, WriteError};
 use crate::write::{CommandResponse, LeaderResponse, Operation, Proposal};
 
 /// Why a transaction, a range, or a request about history or leases has no result.
@@ -25,16 +22,9 @@ pub enum RequestError {
         /// The human-readable reason, with advice.
         message: String,
     },
-    /// The nodes that could be reached run a release without this request. It was not sent.
-    #[error(
-        "{endpoint} speaks protocol version {protocol}, and this request needs {TRANSACTIONS}: upgrade kvd"
-    )]
-    Unsupported {
-        /// The last node that was tried.
-        endpoint: Endpoint,
-        /// Its protocol version.
-        protocol: u16,
-    },
+    /// The nodes that could be reached speak no protocol version of this client. The request was not sent.
+    #[error(transparent)]
+    Unsupported(ConnectionError),
     /// The node no longer holds the snapshot from which it served the earlier pages. Start again.
     #[error("{0} no longer keeps the snapshot")]
     SnapshotGone(Endpoint),
@@ -80,8 +70,8 @@ impl RequestError {
     }
 
     fn unsupported(error: &ConnectionError) -> Option<Self> {
-        let ConnectionFailure::Version(protocol) = error.failure else { return None };
-        (protocol < TRANSACTIONS).then(|| Self::Unsupported { endpoint: error.endpoint.clone(), protocol })
+        (error.failure.code() == Some(ErrorCode::UnsupportedVersion))
+            .then(|| Self::Unsupported(error.clone()))
     }
 }
 
@@ -121,12 +111,9 @@ impl Client {
         }
     }
 
-    /// Sends an idempotent request to any node that supports it. Also returns the node that responded.
-    pub(crate) async fn request(
-        &self,
-        request: ExtensionRequest,
-    ) -> Result<(Endpoint, ExtensionResponse), RequestError> {
-        let (endpoint, response) = self.read_by_version(|_| request.clone().into()).await?;
+    /// Sends an idempotent request to any node. Also returns the node that responded.
+    pub(crate) async fn request(&self, request: Request) -> Result<(Endpoint, Response), RequestError> {
+        let (endpoint, response) = self.read(request).await?;
         let response = accept(&endpoint, response)?;
         Ok((endpoint, response))
     }
@@ -135,19 +122,16 @@ impl Client {
     pub(crate) async fn request_at(
         &self,
         endpoint: &Endpoint,
-        request: ExtensionRequest,
-    ) -> Result<ExtensionResponse, RequestError> {
-        accept(endpoint, self.request_node_any(endpoint, request.into()).await.map_err(of_node)?)
+        request: Request,
+    ) -> Result<Response, RequestError> {
+        accept(endpoint, self.request_node(endpoint, request).await.map_err(of_node)?)
     }
 }
 
-fn accept(endpoint: &Endpoint, response: AnyResponse) -> Result<ExtensionResponse, RequestError> {
+fn accept(endpoint: &Endpoint, response: Response) -> Result<Response, RequestError> {
     match response {
-        AnyResponse::Extension(ExtensionResponse::Rejected { reason, message }) => {
-            Err(RequestError::Rejected { reason, message })
-        }
-        AnyResponse::Extension(response) => Ok(response),
-        AnyResponse::Base(Response::SnapshotGone) => Err(RequestError::SnapshotGone(endpoint.clone())),
-        AnyResponse::Base(_) => Err(RequestError::unexpected_answer(endpoint.clone())),
+        Response::Rejected { reason, message } => Err(RequestError::Rejected { reason, message }),
+        Response::SnapshotGone => Err(RequestError::SnapshotGone(endpoint.clone())),
+        response => Ok(response),
     }
 }

@@ -1,7 +1,8 @@
 //! Reads a consistent snapshot of many keys, page by page.
 
 use bytes::Bytes;
-use quorumkv_protocol::client::{Request, Response, Scanned, SnapshotPage};
+use quorumkv_protocol::client::{Scanned, SnapshotPage};
+use quorumkv_protocol::{Request, Response};
 use thiserror::Error;
 
 use crate::client::Client;
@@ -36,8 +37,7 @@ impl Snapshot {
     /// Cancel safe: if this future is dropped, the next call returns the same page.
     ///
     /// # Errors
-    /// See [`SnapshotError`]. Nodes that speak only protocol version 1 do not support snapshots, and are
-    /// skipped.
+    /// See [`SnapshotError`].
     pub async fn next(&mut self) -> Option<Result<Scanned, SnapshotError>> {
         if self.finished {
             return None;
@@ -58,7 +58,9 @@ impl Snapshot {
         let request = Request::ScanSnapshot { snapshot, prefix, after, limit: self.limit };
         let (endpoint, response) = match &self.location {
             None => self.client.read(request).await?,
-            Some((endpoint, _)) => self.client.request_node(endpoint, request).await.map_err(of_node)?,
+            Some((endpoint, _)) => {
+                (endpoint.clone(), self.client.request_node(endpoint, request).await.map_err(of_node)?)
+            }
         };
         match response {
             // An empty page with `more` set has no key to continue from.

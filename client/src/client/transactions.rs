@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::range::{KeyValue, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, Step, Transaction, TransactionResult};
-use quorumkv_protocol::{Limit, Rejection, Version};
+use quorumkv_protocol::{Limit, Rejection, Request, Response, Version};
 
 use crate::client::Client;
 use crate::client::request::RequestError;
@@ -75,10 +74,8 @@ impl Client {
             return Err(RequestError::Rejected { reason: Rejection::MalformedTransaction, message });
         }
         let gets_on = |path| transaction.steps_on(path).len();
-        match self.request(ExtensionRequest::Query { transaction: transaction.clone(), at }).await? {
-            (_, ExtensionResponse::Queried(TransactionResult { at, path, reads }))
-                if reads.len() == gets_on(path) =>
-            {
+        match self.request(Request::Query { transaction: transaction.clone(), at }).await? {
+            (_, Response::Queried(TransactionResult { at, path, reads })) if reads.len() == gets_on(path) => {
                 let succeeded = !is_conditional(&transaction) || path.held(0);
                 Ok(TxnResponse { version: at, succeeded, path, deleted: 0, reads, reads_lost: false })
             }

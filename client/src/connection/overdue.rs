@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorumkv_protocol::extension::AnyResponse;
-use quorumkv_protocol::request::Needs;
+use quorumkv_protocol::Response;
+use quorumkv_protocol::client::Needs;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -37,7 +37,7 @@ impl OverdueRequest {
         needs: Needs,
         begun: Instant,
         hedge_after: Duration,
-    ) -> Result<AnyResponse, ExchangeError> {
+    ) -> Result<Response, ExchangeError> {
         let end = self.deadline + RESPONSE_GRACE;
         loop {
             let due = self.connection.due(needs, begun, hedge_after);
@@ -54,7 +54,7 @@ impl OverdueRequest {
     }
 
     /// Waits for the response until the deadline.
-    pub(crate) async fn finish(mut self: Box<Self>) -> Result<AnyResponse, ExchangeError> {
+    pub(crate) async fn finish(mut self: Box<Self>) -> Result<Response, ExchangeError> {
         match timeout_at(self.deadline + RESPONSE_GRACE, &mut self.answer).await {
             Ok(answer) => self.connection.outcome(&self.gate, answer.ok(), self.deadline),
             Err(_) => Err(self.timed_out()),
@@ -65,7 +65,7 @@ impl OverdueRequest {
     pub(crate) fn poll_outcome(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Poll<Result<AnyResponse, ExchangeError>> {
+    ) -> Poll<Result<Response, ExchangeError>> {
         let answer = Pin::new(&mut self.answer).poll(context);
         answer.map(|answer| self.connection.outcome(&self.gate, answer.ok(), self.deadline))
     }

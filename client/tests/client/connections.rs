@@ -9,8 +9,8 @@ use quorumkv_client::{
     Cause, Certainty, Client, ClusterId, ConnectionFailure, ErrorCode, Limited, NodeError, ReadError,
     WriteError,
 };
-use quorumkv_protocol::client::{Request, RequestEnvelope, Response};
 use quorumkv_protocol::hello::{HelloReply, Limits, Role, VERSIONS, Welcome};
+use quorumkv_protocol::{Request, RequestEnvelope, Response};
 
 use crate::fake;
 use crate::fake::{

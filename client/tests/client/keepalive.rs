@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorumkv_client::{Client, Outcome};
-use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope, Written};
+use quorumkv_protocol::client::Written;
 use quorumkv_protocol::frame::{self, AT_WORK, CLIENT_FRAME_LIMIT, FrameDecoder};
-use quorumkv_protocol::hello::{HelloReply, Limits, SAYS_AT_WORK, Welcome};
-use quorumkv_protocol::{ClusterId, NodeId, Version};
+use quorumkv_protocol::hello::{HelloReply, Limits, VERSIONS, Welcome};
+use quorumkv_protocol::{ClusterId, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, interval};
@@ -40,7 +40,7 @@ async fn serve(mut stream: TcpStream) {
     let (mut inbox, mut out) = (BytesMut::new(), BytesMut::new());
     next(&mut stream, &mut inbox).await.expect("a Hello");
     let (cluster, node, committed) = (Some(ClusterId::new(1)), NodeId::new(1), Version::ZERO);
-    let welcome = Welcome { version: SAYS_AT_WORK, cluster, node, committed, limits: Limits::DEFAULT };
+    let welcome = Welcome { version: VERSIONS.highest, cluster, node, committed, limits: Limits::DEFAULT };
     frame::encode(&HelloReply::Welcome(welcome), &mut out);
     stream.write_all(&out).await.expect("the client is there");
     while let Some(body) = next(&mut stream, &mut inbox).await {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorumkv_client::{ErrorCode, KeyValue, LeaseId, Lock, Path, RangeResult, Step, Version};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::transaction::TransactionResult;
+use quorumkv_protocol::{Request, Response};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
@@ -19,33 +19,25 @@ fn is_put(request: &CommandRequest) -> bool {
     transaction.steps.iter().any(|step| matches!(step, Step::Put { .. }))
 }
 
-fn condition_failed() -> AnyResponse {
+fn condition_failed() -> Response {
     let (version, path, reads) = (Version::new(700), Path(0), Vec::new());
-    ExtensionResponse::Executed(CommandResult {
-        version,
-        path,
-        deleted: 0,
-        reads,
-        reads_lost: false,
-        leader: None,
-    })
-    .into()
+    Response::Executed(CommandResult { version, path, deleted: 0, reads, reads_lost: false, leader: None })
 }
 
 /// A node on which the key of [`LEASE`] exists, and the commands that it receives.
-async fn occupied(answer_put: fn() -> AnyResponse) -> (FakeNode, Receiver<CommandRequest>) {
+async fn occupied(answer_put: fn() -> Response) -> (FakeNode, Receiver<CommandRequest>) {
     let (sender, commands) = channel(1024);
-    let node = FakeNode::extended(move |request| match request {
-        ExtensionRequest::Command(command) => {
+    let node = FakeNode::responding(move |request| match request {
+        Request::Command(command) => {
             let response = if is_put(&command) { answer_put() } else { condition_failed() };
             sender.try_send(command).ok().map(|()| response)
         }
-        ExtensionRequest::Query { .. } => {
+        Request::Query { .. } => {
             let (key, at) = (format!("lock/{LEASE}").into(), Version::new(600));
             let item =
                 KeyValue { key, value: "".into(), version: at, created: at, count: 1, lease: Some(LEASE) };
             let reads = vec![RangeResult { items: vec![item], count: 1, more: false }];
-            Some(ExtensionResponse::Queried(TransactionResult { at, path: Path(0), reads }).into())
+            Some(Response::Queried(TransactionResult { at, path: Path(0), reads }))
         }
         request => renewed(request, 600_000),
     })

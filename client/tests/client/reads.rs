@@ -8,7 +8,8 @@ use quorumkv_client::{
     Client, Consistency, ErrorCode, Evidence, GetOptions, Item, ReadError, ScanOptions, Scanned, Version,
     Versioned,
 };
-use quorumkv_protocol::client::{Failure, Request, Response};
+use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::{Request, Response};
 
 use crate::fake;
 use crate::fake::{Action, FakeNode, answer, client, failed, got, silence, status};
@@ -260,7 +261,7 @@ async fn a_node_that_answers_others_of_the_kind_is_waited_for() {
     };
     let (long, _) = tokio::join!(long, others);
     assert!(long.iter().all(Result::is_ok));
-    let is_long = |request: &quorumkv_protocol::client::RequestEnvelope| matches!(&request.body, Request::Get { key, .. } if key == "long");
+    let is_long = |request: &quorumkv_protocol::RequestEnvelope| matches!(&request.body, Request::Get { key, .. } if key == "long");
     let asked = |node: &FakeNode| node.seen().iter().filter(|request| is_long(request)).count();
     assert!(asked(&busy) > 0);
     assert_eq!(asked(&busy) + asked(&fine), 32, "each was asked for once");

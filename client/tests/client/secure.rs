@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorumkv_client::{Client, ClientBuilder, ClientTls, ErrorCode, ReadError, Secret, Trust, WriteError};
-use quorumkv_protocol::client::{Request, RequestEnvelope, ResponseEnvelope};
-use quorumkv_protocol::extension::Extended;
 use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
 use quorumkv_protocol::hello::{Hello, HelloReply};
-use quorumkv_protocol::login::{AnyHelloReply, Credentials, LoginProof, LoginReply, ScramMessage};
+use quorumkv_protocol::login::{Credentials, LoginProof, ScramMessage};
+use quorumkv_protocol::{Request, RequestEnvelope, ResponseEnvelope};
 use quorumkv_secure::scram::{self, Binding, ClientFirst, Verifier};
 use quorumkv_secure::{Security, Settings, Stream, alpn, certs};
 use serde::Serialize;
@@ -101,8 +100,8 @@ impl Peer {
         };
         let (server, challenge) =
             scram::Server::begin(first, verifier, Binding::exporter(&self.0).as_ref()).unwrap();
-        let reply = |reply| -> AnyHelloReply { Extended::Extension(reply) };
-        self.send(&reply(LoginReply::Challenge(ScramMessage(challenge)))).await?;
+        let reply = |reply| -> HelloReply { reply };
+        self.send(&reply(HelloReply::Challenge(ScramMessage(challenge)))).await?;
         let LoginProof(proof) = self.receive().await?;
         let signature = match (behaviour, server.finish(proof.as_bytes())) {
             (Behaviour::OmitsSignature, _) => return Some(()),
@@ -117,7 +116,7 @@ impl Peer {
                 return None;
             }
         };
-        self.send(&reply(LoginReply::Signature(ScramMessage(signature)))).await
+        self.send(&reply(HelloReply::Signature(ScramMessage(signature)))).await
     }
 
     async fn send(&mut self, message: &impl Serialize) -> Option<()> {

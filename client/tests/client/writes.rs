@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorumkv_client::{Cause, Certainty, Client, ConnectionFailure, ErrorCode, Version, WriteError};
-use quorumkv_protocol::client::Request;
+use quorumkv_protocol::Request;
 
 use crate::fake;
 use crate::fake::{Action, FakeNode, answer, client, failed, silence, status, written};

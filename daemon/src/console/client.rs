@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Extension;
-use axum::http::{Request, StatusCode};
+use axum::http::{self, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response as HttpResponse};
 use bytes::Bytes;
 use kvd_state::{ReadError, View};
 use maud::Markup;
 use quorumkv_keys::versions::time_text;
-use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{Requirement, Right, Scope};
-use quorumkv_protocol::client::{Failure, Response};
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse, ExtensionRequest, ExtensionResponse};
+use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeRequest, ReadPoint, Span};
+use quorumkv_protocol::{Request, Response, Version};
 use quorumkv_secure::{Login, LoginError, Mode};
 use quorumkv_server::admin::{HttpPeer, basic_credentials, unauthorized};
 use quorumkv_web::query::Query;
@@ -51,7 +50,7 @@ impl ConsoleClient {
     pub(super) async fn admit(
         console: &Arc<Console>,
         peer: &HttpPeer,
-        request: &Request<()>,
+        request: &http::Request<()>,
     ) -> Result<Self, HttpResponse> {
         let node = &console.node;
         if node.security.tls() == Mode::Require && !peer.is_tls {
@@ -122,19 +121,18 @@ impl ConsoleClient {
     }
 
     /// Sends a request as a client of the native port would.
-    pub(super) async fn call(&self, request: impl Into<AnyRequest>) -> Result<AnyResponse, Failure> {
+    pub(super) async fn call(&self, request: Request) -> Result<Response, Failure> {
         match self.client.call(request.into(), TIMEOUT).await {
-            AnyResponse::Base(Response::Failed(failure)) => Err(failure),
+            Response::Failed(failure) => Err(failure),
             response => Ok(response),
         }
     }
 
     /// As [`call`](Self::call), for a request of a later protocol version.
-    pub(super) async fn ask(&self, request: ExtensionRequest) -> Outcome<ExtensionResponse> {
+    pub(super) async fn ask(&self, request: Request) -> Outcome<Response> {
         match self.call(request).await? {
-            AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. }) => Err(reason.into()),
-            AnyResponse::Extension(response) => Ok(response),
-            AnyResponse::Base(_) => Err(unexpected()),
+            Response::Rejected { reason, .. } => Err(reason.into()),
+            response => Ok(response),
         }
     }
 
@@ -196,8 +194,8 @@ impl ConsoleClient {
 
     /// When this node saw these versions committed, as text.
     pub(super) async fn times(&self, versions: Vec<Version>) -> Outcome<Vec<String>> {
-        match self.ask(ExtensionRequest::CommitTimes(versions)).await? {
-            ExtensionResponse::CommitTimes(times) => Ok(times.into_iter().map(time_text).collect()),
+        match self.ask(Request::CommitTimes(versions)).await? {
+            Response::CommitTimes(times) => Ok(times.into_iter().map(time_text).collect()),
             _ => Err(unexpected()),
         }
     }
@@ -205,8 +203,8 @@ impl ConsoleClient {
     async fn first(&self, span: Span, projection: Projection) -> Outcome<Option<KeyValue>> {
         let options = RangeOptions { limit: 1, order: Order::Ascending, projection };
         let request = RangeRequest { span, options, at: ReadPoint::Quorum, continues: false };
-        match self.ask(ExtensionRequest::Range(request)).await? {
-            ExtensionResponse::Range(page) => Ok(page.result.items.into_iter().next()),
+        match self.ask(Request::Range(request)).await? {
+            Response::Range(page) => Ok(page.result.items.into_iter().next()),
             _ => Err(unexpected()),
         }
     }

@@ -9,12 +9,11 @@ use bytes::Bytes;
 use kvd_machine::KeyView;
 use kvd_state::{ReadError, View};
 use maud::{Markup, html};
-use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseQuery, LeaseStatus};
 use quorumkv_protocol::queue::{Queue, rank};
 use quorumkv_protocol::range::{KeyValue, Order, Projection};
+use quorumkv_protocol::{LeaseId, Request, Response};
 use quorumkv_web::format::{counted, duration, grouped};
 use quorumkv_web::query::Link;
 use quorumkv_web::widgets::pager;
@@ -55,11 +54,11 @@ struct Lock {
 pub(super) async fn page(Extension(client): Extension<ConsoleClient>) -> Outcome {
     let from = client.query.number::<LeaseId>("from");
     let query = LeaseQuery::List { from: from.unwrap_or(LeaseId::new(0)), limit: PAGE_LEASES };
-    let ExtensionResponse::Lease(answer) = client.ask(ExtensionRequest::Lease(query)).await? else {
+    let Response::Lease(answer) = client.ask(Request::Lease(query)).await? else {
         return Err(unexpected());
     };
     // It passes a read barrier, and needs no right to a key.
-    client.ask(ExtensionRequest::HistoryStatus).await?;
+    client.ask(Request::HistoryStatus).await?;
     let ids: Vec<LeaseId> = answer.leases.iter().map(|lease| lease.id).collect();
     let session = client.session().clone();
     let (keys, locks) = client.view(move |view| read(view, &ids, &session)).await?;

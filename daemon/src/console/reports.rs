@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use axum::{Extension, Json};
 use futures::future::join_all;
 use quorumkv_links::frames;
-use quorumkv_protocol::NodeId;
-use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope};
+use quorumkv_protocol::client::NodeStatus;
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
+use quorumkv_protocol::{NodeId, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_secure::{Stream, alpn, http_client};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -127,7 +127,7 @@ impl Console {
         let request =
             RequestEnvelope { correlation: 1, timeout_ms: TIMEOUT_MS.into(), body: Request::Status };
         frames::send(&mut writer, &request).await.ok()?;
-        match frames::receive::<ResponseEnvelope>(&mut reader).await.ok()?.body {
+        match frames::receive_skipping_keepalives::<ResponseEnvelope>(&mut reader).await.ok()?.body {
             // A node that has lost its data runs at the same address with another identity.
             Response::Status(status) if status.node == member.node => Some(*status),
             _ => None,

@@ -3,11 +3,10 @@
 use axum::http::StatusCode;
 use quorumkv_keys::store::{Store, StoreError, StoreResult};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::range::{RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::Transaction;
-use quorumkv_protocol::{Certainty, LeaseId, Version};
+use quorumkv_protocol::{Certainty, LeaseId, Request, Response, Version};
 
 use super::client::{ConsoleClient, unexpected};
 use super::page::{Outcome, Page, sentence};
@@ -20,11 +19,9 @@ impl Store for ConsoleClient {
         transaction: Transaction,
         at: ReadPoint,
     ) -> StoreResult<(Version, Vec<RangeResult>), Self> {
-        match self.call(ExtensionRequest::Query { transaction, at }).await {
-            Ok(AnyResponse::Extension(ExtensionResponse::Queried(result))) => Ok((result.at, result.reads)),
-            Ok(AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. })) => {
-                Err(StoreError::Rejected(reason))
-            }
+        match self.call(Request::Query { transaction, at }).await {
+            Ok(Response::Queried(result)) => Ok((result.at, result.reads)),
+            Ok(Response::Rejected { reason, .. }) => Err(StoreError::Rejected(reason)),
             Ok(_) => Err(StoreError::Failed(unexpected())),
             Err(failure) => Err(StoreError::Failed(failure.into())),
         }
@@ -36,8 +33,8 @@ impl Store for ConsoleClient {
     }
 
     async fn ttl(&self, lease: LeaseId) -> StoreResult<Option<u64>, Self> {
-        let asked = self.ask(ExtensionRequest::Lease(LeaseQuery::List { from: lease, limit: 1 })).await;
-        let ExtensionResponse::Lease(answer) = asked.map_err(StoreError::Failed)? else {
+        let asked = self.ask(Request::Lease(LeaseQuery::List { from: lease, limit: 1 })).await;
+        let Response::Lease(answer) = asked.map_err(StoreError::Failed)? else {
             return Err(StoreError::Failed(unexpected()));
         };
         Ok(answer.leases.first().filter(|status| status.id == lease).map(|status| status.ttl_ms))
@@ -56,11 +53,9 @@ impl ConsoleClient {
         let sequences = &self.console.sequences;
         let (ticket, since) = (sequences.begin(), self.node().freshness.committed());
         let request = CommandRequest { request: ticket.id(), floor: sequences.floor(), since, command };
-        match self.call(ExtensionRequest::Command(request)).await {
-            Ok(AnyResponse::Extension(ExtensionResponse::Executed(result))) => Ok(result),
-            Ok(AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. })) => {
-                Err(StoreError::Rejected(reason))
-            }
+        match self.call(Request::Command(request)).await {
+            Ok(Response::Executed(result)) => Ok(result),
+            Ok(Response::Rejected { reason, .. }) => Err(StoreError::Rejected(reason)),
             Err(failure) if failure.code.certainty() != Certainty::Unknown => {
                 Err(StoreError::Failed(failure.into()))
             }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use quorumkv_links::dial::{Opened, greet};
 use quorumkv_links::frames::{self, ConnectionError, HELLO_TIMEOUT};
-use quorumkv_protocol::client::{NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope};
+use quorumkv_protocol::client::NodeStatus;
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
+use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_secure::{ClientTls, alpn};
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Instant, sleep, timeout};
@@ -95,7 +96,7 @@ async fn follow(
         *asked = Instant::now();
         let answer = async {
             frames::send(&mut writer, &request(correlation, Request::Status)).await?;
-            frames::receive::<ResponseEnvelope>(&mut reader).await
+            frames::receive_skipping_keepalives::<ResponseEnvelope>(&mut reader).await
         };
         let answer = timeout(RESPONSE_TIMEOUT, answer).await.map_err(|_| ConnectionError::Stalled)??;
         let Response::Status(status) = answer.body else {
@@ -118,7 +119,7 @@ pub(super) async fn request_stop(endpoint: &Endpoint) -> bool {
     let asked = async {
         let (mut reader, mut writer, _) = endpoint.connect().await?;
         frames::send(&mut writer, &request(0, Request::Stop { at_once: false })).await?;
-        frames::receive::<ResponseEnvelope>(&mut reader).await
+        frames::receive_skipping_keepalives::<ResponseEnvelope>(&mut reader).await
     };
     matches!(
         timeout(RESPONSE_TIMEOUT, asked).await,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::{Accounts, CurrentRights};
 use quorumkv_protocol::access::{AccessTable, Identity, Proof, Requirement};
-use quorumkv_protocol::hello::{ACTORS, LARGE_ENTRIES};
+use quorumkv_protocol::hello::ACTORS;
 use quorumkv_secure::{Mode, Security};
 use tokio::sync::watch;
 
@@ -58,10 +58,6 @@ impl Accounts for NodeAccounts {
     fn current_rights(&self, user: Identity, address: SocketAddr) -> Result<CurrentRights, Status> {
         let session = Session::new(&self.node, Principal::user(user, Proof::Certificate), address);
         Ok(CurrentRights { rights: session.rights()?, actor: session.authorize(&Requirement::Login)? })
-    }
-
-    fn keeps_bcrypt(&self) -> bool {
-        !self.node.topology.has_member_below(LARGE_ENTRIES)
     }
 
     fn has_jwt_everywhere(&self) -> bool {

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::block::MAX_BLOCK_REQUESTS;
 use quorumkv_protocol::command::CommandRequest;
-use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::transaction::Transaction;
-use quorumkv_protocol::{ErrorCode, Rejection};
+use quorumkv_protocol::{ErrorCode, Response};
 use quorumkv_replica::Proposal;
 use tokio::time::timeout_at;
 
@@ -64,7 +63,7 @@ async fn fail_unanswered(
 ) {
     let refusal = async {
         match attempt.await {
-            Ok(ExtensionResponse::Block(result)) => {
+            Ok(Response::Block(result)) => {
                 for (index, failure) in &result.failures {
                     if let Some(&sequence) = sequences.get(usize::from(*index)) {
                         calls.fail(sequence, failure);
@@ -72,10 +71,6 @@ async fn fail_unanswered(
                 }
                 // The others are committed, and wait until this node applies them.
                 std::future::pending().await
-            }
-            // The leader is of an older release, and takes the requests one by one.
-            Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) => {
-                failure_of(ErrorCode::NotReady, message)
             }
             Ok(_) => failure_of(ErrorCode::OutcomeUnknown, "the leader's response is not that of a block"),
             Err(failure) => failure,
@@ -148,10 +143,7 @@ mod tests {
     async fn every_call_ends_whether_the_leader_refuses_commits_or_never_answers() {
         use ErrorCode::{DiskFull, NoQuorum, OutcomeUnknown};
         let result = BlockResult { failures: vec![(1, failure_of(DiskFull, ""))] };
-        assert_eq!(
-            failures(async { Ok(ExtensionResponse::Block(result)) }).await,
-            [OutcomeUnknown, DiskFull]
-        );
+        assert_eq!(failures(async { Ok(Response::Block(result)) }).await, [OutcomeUnknown, DiskFull]);
         assert_eq!(failures(async { Err(failure_of(NoQuorum, "")) }).await, [NoQuorum; 2]);
         assert_eq!(failures(std::future::pending()).await, [OutcomeUnknown; 2]);
     }

@@ -6,13 +6,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_etcd::status::{Code, Status};
+use quorumkv_etcd::status::Status;
 use quorumkv_protocol::access::Actor;
-use quorumkv_protocol::client::{Failure, Response};
+use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
-use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Version};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Response, Version};
 use quorumkv_replica::Proposal;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout_at};
@@ -26,10 +25,6 @@ const MIN_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The longest pause before a retry.
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
-
-/// Why a large transaction is refused before the cluster has logged its first.
-const LARGE_NOT_UPGRADED: &str =
-    "kvd: the first request of this size needs all members: upgrade and start them";
 
 /// One client of the leader, which all connections of the port share.
 #[derive(Clone)]
@@ -50,7 +45,7 @@ pub(super) struct OpenWrite<'a> {
 }
 
 /// The result of sending a request once.
-pub(super) type Attempt = Result<ExtensionResponse, Failure>;
+pub(super) type Attempt = Result<Response, Failure>;
 
 /// Exponential backoff within a deadline.
 pub(super) struct Backoff {
@@ -95,7 +90,7 @@ impl LeaderClient {
 
     /// Commits a write exactly once, and waits until this node has applied it. It may have had a `first` attempt.
     ///
-    /// A transaction becomes a large one only when it has exceeded a limit, because older releases cannot read those.
+    /// A transaction becomes a large one only when it has exceeded a limit, because a large one may occupy the leader for seconds.
     pub(super) async fn commit(
         &self,
         mut write: OpenWrite<'_>,
@@ -109,12 +104,7 @@ impl LeaderClient {
                 if limit.widened() != limit =>
             {
                 let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
-                self.decide(&mut self.begin(large, actor, deadline), None).await?.map_err(|reason| {
-                    match reason {
-                        Rejection::NotUpgraded => Status::new(Code::FailedPrecondition, LARGE_NOT_UPGRADED),
-                        reason => reason.into(),
-                    }
-                })?
+                self.decide(&mut self.begin(large, actor, deadline), None).await??
             }
             (decided, _) => decided?,
         };
@@ -143,14 +133,14 @@ impl LeaderClient {
                 self.send(LeaderOperation::Command(request), actor, write.deadline).await
             };
             let (status, is_retriable) = match attempt {
-                Ok(ExtensionResponse::Executed(result)) => return Ok(Ok(result)),
-                Ok(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, .. })
+                Ok(Response::Executed(result)) => return Ok(Ok(result)),
+                Ok(Response::Rejected { reason: Rejection::NotUpgraded, .. })
                     if certainty == Certainty::Unknown =>
                 {
                     return Err(Status::OUTCOME_UNKNOWN);
                 }
                 // Any other rejection is in the log, so it is the result of all attempts.
-                Ok(ExtensionResponse::Rejected { reason, .. }) => return Ok(Err(reason)),
+                Ok(Response::Rejected { reason, .. }) => return Ok(Err(reason)),
                 Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
                 // This node lags. No attempt was logged, so the request is still new.
                 Err(Failure { code: ErrorCode::RequestExpired, .. })
@@ -184,8 +174,8 @@ impl LeaderClient {
         let mut backoff = Backoff::until(deadline);
         loop {
             match self.send(LeaderOperation::Lease(query.clone()), actor.clone(), deadline).await {
-                Ok(ExtensionResponse::Lease(answer)) => return Ok(answer),
-                Ok(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
+                Ok(Response::Lease(answer)) => return Ok(answer),
+                Ok(Response::Rejected { reason, .. }) => return Err(reason.into()),
                 Ok(_) => return Err(Status::UNHEALTHY),
                 Err(failure) if failure.code.is_transient() && backoff.pause().await => {}
                 Err(failure) => return Err(failure.into()),
@@ -195,19 +185,6 @@ impl LeaderClient {
 
     /// One attempt. The replica and the forwarder answer by the deadline, unless this node is stalled.
     pub(super) async fn send(&self, operation: LeaderOperation, actor: Actor, deadline: Instant) -> Attempt {
-        match self.exchange(operation, actor, deadline).await? {
-            AnyResponse::Extension(response) => Ok(response),
-            AnyResponse::Base(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),
-        }
-    }
-
-    /// As [`send`](Self::send), for any kind of response.
-    pub(super) async fn exchange(
-        &self,
-        operation: LeaderOperation,
-        actor: Actor,
-        deadline: Instant,
-    ) -> Result<AnyResponse, Failure> {
         let (reply, response) = oneshot::channel();
         let call =
             LeaderCall { operation, actor, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
@@ -219,7 +196,7 @@ impl LeaderClient {
             self.forwarder.forward(call);
         }
         match response.await {
-            Ok(AnyResponse::Base(Response::Failed(failure))) => Err(failure),
+            Ok(Response::Failed(failure)) => Err(failure),
             Ok(response) => Ok(response),
             // The owner has stopped with the request in its hands.
             Err(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),

@@ -10,7 +10,6 @@ use quorumkv_etcd::store::{Pending, Position, Store, View};
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::block::Block;
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::hello::BLOCKS;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::mutation::Outcome;
@@ -135,7 +134,7 @@ impl NodeStore {
     /// Whether the cluster is ready for blocks. A write that waits for a leader waits alone, so that it is withdrawn
     /// if its client gives up.
     fn takes_blocks(&self) -> bool {
-        self.has_history() && self.node.topology.has_leader() && !self.node.topology.has_member_below(BLOCKS)
+        self.has_history() && self.node.topology.has_leader()
     }
 
     /// Sends a transaction in a block, and takes its result from the applied entry. Any retry travels alone.

@@ -9,7 +9,6 @@ use kvd_machine::KeyView;
 use kvd_state::ReadError;
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::View;
-use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, Version};
 
@@ -39,10 +38,6 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
 
 /// The revision of the keys at an applied version. As in etcd, it is 1 before the first change.
 pub(super) fn revision_at(node: &Node, version: Version) -> Version {
-    // The headers of older releases name any entry, and must not seem to go back for a client that changes nodes.
-    if node.topology.has_member_below(LARGE_ENTRIES) {
-        return version;
-    }
     let database = node.state().database();
     // The version itself names the same keys, so a damaged history fails no call that has written.
     checked(node, database, node.state().last_change_upto(version)).unwrap_or(version).max(Version::new(1))

@@ -21,10 +21,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{DamagedPart, NodeRole, Response};
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse, ExtensionResponse};
+use quorumkv_protocol::client::{DamagedPart, NodeRole};
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::{ErrorCode, Request, Response};
 use quorumkv_replica::{Notice, Status};
 
 use capacity::Capacity;
@@ -227,7 +226,7 @@ impl Metrics {
     }
 
     /// A request was received.
-    pub(crate) fn request(&self, request: &AnyRequest) {
+    pub(crate) fn request(&self, request: &Request) {
         self.count_request(Kind::of(request), request.operation(), requests_in(request));
     }
 
@@ -246,18 +245,18 @@ impl Metrics {
     }
 
     /// A request is answered at `now`.
-    pub(crate) fn answered(&self, received: Received, now: Instant, response: &AnyResponse) {
+    pub(crate) fn answered(&self, received: Received, now: Instant, response: &Response) {
         self.responses.add(received, now);
         let failed = |code: ErrorCode| {
             self.failures.get_or_create(&Code { code: code.name() }).inc();
         };
         match response {
-            AnyResponse::Base(Response::Failed(failure)) => failed(failure.code),
-            AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+            Response::Failed(failure) => failed(failure.code),
+            Response::Block(result) => {
                 result.failures.iter().for_each(|(_, failure)| failed(failure.code));
             }
-            AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. }) => self.rejected(*reason),
-            AnyResponse::Base(_) | AnyResponse::Extension(_) => {}
+            Response::Rejected { reason, .. } => self.rejected(*reason),
+            _ => {}
         }
     }
 

@@ -8,9 +8,9 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Unit;
-use quorumkv_protocol::client::{Consistency, Request};
+use quorumkv_protocol::Request;
+use quorumkv_protocol::client::Consistency;
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 
 /// The kinds of requests that the metrics distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,41 +46,31 @@ impl Kind {
         Self::ALL[self as usize].1
     }
 
-    pub(crate) const fn of(request: &AnyRequest) -> Self {
-        let request = match request {
-            AnyRequest::Base(request) => request,
-            AnyRequest::Extension(request) => return Self::of_extension(request),
-        };
+    pub(crate) const fn of(request: &Request) -> Self {
         match request {
             Request::Write(_) => Self::Write,
             Request::Get { consistency: Consistency::Quorum, .. } => Self::Get,
             Request::Get { consistency: Consistency::Local, .. } => Self::GetLocal,
             Request::Scan { .. } | Request::ScanSnapshot { .. } => Self::Scan,
-            _ => Self::Other,
-        }
-    }
-
-    const fn of_extension(request: &ExtensionRequest) -> Self {
-        match request {
-            ExtensionRequest::ScanKeys { .. } | ExtensionRequest::Count { .. } => Self::Scan,
-            ExtensionRequest::Command(request) => match request.command {
+            Request::ScanKeys { .. } | Request::Count { .. } => Self::Scan,
+            Request::Command(request) => match request.command {
                 Command::Transaction(_) | Command::LargeTransaction { .. } => Self::Transaction,
                 Command::Grant { .. } | Command::Revoke { .. } => Self::Lease,
                 _ => Self::Other,
             },
-            ExtensionRequest::Block(_) => Self::Transaction,
-            ExtensionRequest::Query { .. } => Self::Query,
-            ExtensionRequest::Range(_) => Self::Range,
-            ExtensionRequest::Lease(_) | ExtensionRequest::LeaseKeys(_) => Self::Lease,
+            Request::Block(_) => Self::Transaction,
+            Request::Query { .. } => Self::Query,
+            Request::Range(_) => Self::Range,
+            Request::Lease(_) | Request::LeaseKeys(_) => Self::Lease,
             _ => Self::Other,
         }
     }
 }
 
 /// The number of requests that a message counts as.
-pub(crate) const fn requests_in(request: &AnyRequest) -> u64 {
+pub(crate) const fn requests_in(request: &Request) -> u64 {
     match request {
-        AnyRequest::Extension(ExtensionRequest::Block(block)) => block.requests.len() as u64,
+        Request::Block(block) => block.requests.len() as u64,
         _ => 1,
     }
 }

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorumkv_protocol::Response;
 use quorumkv_protocol::block::BlockResult;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
-use quorumkv_protocol::{ErrorCode, Rejection};
 
 use super::ReplyTo;
-use super::replies::failure_of;
 
 /// Takes the response to one request of a block.
 #[derive(Debug)]
@@ -36,21 +33,13 @@ impl ReplyTo {
 }
 
 impl PartReply {
-    pub(super) fn send(self, response: AnyResponse) {
-        let failure = match response {
-            AnyResponse::Base(Response::Failed(failure)) => Some(failure),
-            // The only rejection that is not in the log. A retry outside the block gets it as it is.
-            AnyResponse::Extension(ExtensionResponse::Rejected {
-                reason: Rejection::NotUpgraded,
-                message,
-            }) => Some(failure_of(ErrorCode::NotReady, message)),
-            _ => None,
-        };
+    pub(super) fn send(self, response: Response) {
+        let failure = if let Response::Failed(failure) = response { Some(failure) } else { None };
         let block = &mut *self.block.lock();
         block.result.failures.extend(failure.map(|failure| (self.index, failure)));
         block.unanswered -= 1;
         if let Some(reply) = block.reply.take_if(|_| block.unanswered == 0) {
-            reply.send(ExtensionResponse::Block(std::mem::take(&mut block.result)));
+            reply.send(Response::Block(std::mem::take(&mut block.result)));
         }
     }
 
@@ -61,25 +50,24 @@ impl PartReply {
 
 #[cfg(test)]
 mod tests {
+    use quorumkv_protocol::{ErrorCode, Rejection};
     use tokio::sync::oneshot::{self, error::TryRecvError};
 
     use super::*;
 
-    fn split<const N: usize>() -> ([ReplyTo; N], oneshot::Receiver<AnyResponse>) {
+    fn split<const N: usize>() -> ([ReplyTo; N], oneshot::Receiver<Response>) {
         let (reply, response) = oneshot::channel();
         (Vec::from_iter(ReplyTo::Task(reply).split(N)).try_into().unwrap(), response)
     }
 
     #[test]
     fn the_last_part_answers_the_block_with_all_that_is_not_in_the_log() {
-        let ([logged, full, old], mut response) = split();
-        old.send(ExtensionResponse::from(Rejection::NotUpgraded));
-        logged.send(ExtensionResponse::from(Rejection::HistoryOff));
+        let ([logged, full, refused], mut response) = split();
+        refused.fail(ErrorCode::NotReady, "not ready");
+        logged.send(Response::from(Rejection::HistoryOff));
         assert_eq!(response.try_recv(), Err(TryRecvError::Empty));
         full.fail(ErrorCode::DiskFull, "full");
-        let Ok(AnyResponse::Extension(ExtensionResponse::Block(result))) = response.try_recv() else {
-            panic!()
-        };
+        let Ok(Response::Block(result)) = response.try_recv() else { panic!() };
         let codes = Vec::from_iter(result.failures.iter().map(|(index, failure)| (*index, failure.code)));
         assert_eq!(codes, [(2, ErrorCode::NotReady), (1, ErrorCode::DiskFull)]);
     }

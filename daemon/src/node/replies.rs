@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorumkv_links::budget::{Budget, Charge};
-use quorumkv_protocol::client::{Failure, Response, SnapshotPage};
-use quorumkv_protocol::extension::{AnyResponse, AnyResponseEnvelope, ExtensionResponse};
+use quorumkv_protocol::client::{Failure, SnapshotPage};
 use quorumkv_protocol::hello::Limits;
 use quorumkv_protocol::range::{KeyValue, RangeResult};
-use quorumkv_protocol::{Certainty, ErrorCode, Rejection, frame};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Response, ResponseEnvelope, frame};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::Session;
 use super::block_reply::PartReply;
-use crate::metrics::{Kind, Received};
+use crate::metrics::Received;
 
 /// The memory budget for small requests and response values across all connections, in bytes. Large ones have
 /// a second budget of this size. When it is exhausted, backpressure stops the reading of requests.
@@ -34,7 +33,7 @@ pub(crate) enum ReplyTo {
     /// To a connection of the native protocol.
     Connection(ConnectionReply),
     /// To a task of this node, which accounts for the memory itself.
-    Task(oneshot::Sender<AnyResponse>),
+    Task(oneshot::Sender<Response>),
     /// To the block that the request is a part of.
     Part(PartReply),
 }
@@ -144,7 +143,7 @@ impl Drop for RequestSlot {
 /// connection.
 #[derive(Debug)]
 pub(crate) struct Queued {
-    pub(crate) response: AnyResponseEnvelope,
+    pub(crate) response: ResponseEnvelope,
     pub(crate) received: Received,
     _slot: RequestSlot,
 }
@@ -184,31 +183,23 @@ impl ReplyTo {
     }
 
     /// Sends the response. It is dropped if the connection has ended.
-    pub(crate) fn send(self, body: impl Into<AnyResponse>) {
-        let mut body = body.into();
+    pub(crate) fn send(self, mut body: Response) {
         let ConnectionReply { responses, correlation, received, mut slot, audit } = match self {
             Self::Connection(reply) => reply,
             Self::Task(task) => return drop(task.send(body)),
             Self::Part(part) => return part.send(body),
         };
-        // The client of a plain write knows no rejections.
-        if let AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) =
-            &body
-            && received.kind == Kind::Write
-        {
-            body = failure(ErrorCode::UnsupportedVersion, message.clone()).into();
-        }
         audit_response(&slot.connection.session, audit.as_deref(), received, &body);
         if let Err(message) = slot.charge(value_bytes(&body)) {
             match &mut body {
                 // A failure would say that the command was not applied.
-                AnyResponse::Extension(ExtensionResponse::Executed(result)) => {
+                Response::Executed(result) => {
                     (result.reads, result.reads_lost) = (Vec::new(), true);
                 }
-                _ => body = failure(ErrorCode::Overloaded, message).into(),
+                _ => body = failure(ErrorCode::Overloaded, message),
             }
         }
-        let response = AnyResponseEnvelope { correlation, body };
+        let response = ResponseEnvelope { correlation, body };
         let _ = responses.send(Queued { response, received, _slot: slot });
     }
 
@@ -228,9 +219,9 @@ impl ReplyTo {
 }
 
 /// Audits here, because the node that a client has reached knows its name and address, and sees the leader's refusals.
-fn audit_response(session: &Session, audit: Option<&Audit>, received: Received, response: &AnyResponse) {
+fn audit_response(session: &Session, audit: Option<&Audit>, received: Received, response: &Response) {
     let code = match response {
-        AnyResponse::Base(Response::Failed(failure)) => Some(failure.code),
+        Response::Failed(failure) => Some(failure.code),
         _ => None,
     };
     match (audit, code) {
@@ -241,11 +232,7 @@ fn audit_response(session: &Session, audit: Option<&Audit>, received: Received, 
             session.audit_change(&format!("{action} (outcome unknown)"), false);
         }
         (Some(Audit::Change(action)), _) => {
-            let is_rejected = matches!(
-                response,
-                AnyResponse::Base(Response::Refused(_))
-                    | AnyResponse::Extension(ExtensionResponse::Rejected { .. })
-            );
+            let is_rejected = matches!(response, Response::Refused(_) | Response::Rejected { .. });
             session.audit_change(action, code.is_none() && !is_rejected);
         }
         (None | Some(Audit::Refusal(_)), _) => {}
@@ -253,42 +240,24 @@ fn audit_response(session: &Session, audit: Option<&Audit>, received: Received, 
 }
 
 /// The bytes of the values in a response, roughly.
-fn value_bytes(response: &AnyResponse) -> usize {
-    let response = match response {
-        AnyResponse::Base(response) => response,
-        AnyResponse::Extension(response) => return extension_bytes(response),
-    };
+fn value_bytes(response: &Response) -> usize {
+    let item = |item: &KeyValue| size_of::<KeyValue>() + item.key.len() + item.value.len();
+    let range = |range: &RangeResult| size_of::<RangeResult>() + range.items.iter().map(item).sum::<usize>();
     match response {
         Response::Got(got) => got.value.as_ref().map_or(0, |value| value.value.len()),
         Response::Scanned(page) | Response::SnapshotScanned(SnapshotPage { page, .. }) => {
             page.items.iter().map(|item| item.key.len() + item.value.value.len()).sum()
         }
-        Response::Written(_)
-        | Response::Status(_)
-        | Response::Stopping
-        | Response::Failed(_)
-        | Response::Members(_)
-        | Response::Refused(_)
-        | Response::Permitted
-        | Response::Draining
-        | Response::SnapshotGone => 0,
-    }
-}
-
-fn extension_bytes(response: &ExtensionResponse) -> usize {
-    let item = |item: &KeyValue| size_of::<KeyValue>() + item.key.len() + item.value.len();
-    let range = |range: &RangeResult| size_of::<RangeResult>() + range.items.iter().map(item).sum::<usize>();
-    match response {
-        ExtensionResponse::Keys(page) => page.items.iter().map(|item| item.key.len()).sum(),
-        ExtensionResponse::Executed(result) => result.reads.iter().map(range).sum(),
-        ExtensionResponse::Queried(result) => result.reads.iter().map(range).sum(),
-        ExtensionResponse::Range(page) => range(&page.result),
-        ExtensionResponse::Lease(answer) => size_of_val(answer.leases.as_slice()),
-        ExtensionResponse::Exported(page) => {
+        Response::Keys(page) => page.items.iter().map(|item| item.key.len()).sum(),
+        Response::Executed(result) => result.reads.iter().map(range).sum(),
+        Response::Queried(result) => result.reads.iter().map(range).sum(),
+        Response::Range(page) => range(&page.result),
+        Response::Lease(answer) => size_of_val(answer.leases.as_slice()),
+        Response::Exported(page) => {
             size_of_val(page.leases.as_slice()) + page.items.iter().map(item).sum::<usize>()
         }
-        ExtensionResponse::Access(access) => frame::encoded_length(access),
-        ExtensionResponse::History(page) => page.events.iter().map(|event| item(&event.item)).sum(),
+        Response::Access(access) => frame::encoded_length(access),
+        Response::History(page) => page.events.iter().map(|event| item(&event.item)).sum(),
         _ => 0,
     }
 }
@@ -304,8 +273,8 @@ pub(crate) fn failure_of(code: ErrorCode, message: impl Into<String>) -> Failure
 }
 
 /// The rejection of a request that the members at these addresses are not known to support.
-pub(crate) fn not_upgraded(addresses: &[String]) -> ExtensionResponse {
+pub(crate) fn not_upgraded(addresses: &[String]) -> Response {
     let reason = Rejection::NotUpgraded;
     let message = format!("{reason} (older or not reached: {})", addresses.join(", "));
-    ExtensionResponse::Rejected { reason, message }
+    Response::Rejected { reason, message }
 }

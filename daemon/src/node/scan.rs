@@ -6,12 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvd_state::{Page, ReadError, Record, Values, View};
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::client::{Failure, Item, MAX_SCAN_ITEMS, Response, Scanned, SnapshotPage, Versioned};
-use quorumkv_protocol::extension::{
-    AnyResponse, CountCursor, CountStep, ExtensionResponse, KeyItem, KeyPage,
+use quorumkv_protocol::client::{
+    CountCursor, CountStep, Failure, Item, KeyItem, KeyPage, MAX_SCAN_ITEMS, Scanned, SnapshotPage, Versioned,
 };
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
-use quorumkv_protocol::{ErrorCode, frame};
+use quorumkv_protocol::{ErrorCode, Response, frame};
 
 use super::{Event, Node};
 use crate::fatal::die;
@@ -88,7 +87,7 @@ impl Scan {
     }
 
     /// Checks the right again after the read, because the barrier may have brought a revocation.
-    fn read_permitted(&self, node: &Node, reply: &ReplyTo) -> Result<AnyResponse, Refused> {
+    fn read_permitted(&self, node: &Node, reply: &ReplyTo) -> Result<Response, Refused> {
         let view = match self.source {
             Source::Snapshot(number) => node.client_snapshot(number, reply.user()).ok_or(Refused::Gone)?,
             Source::Present | Source::NewSnapshot => Arc::new(node.state().reader()),
@@ -106,7 +105,7 @@ impl Scan {
         Ok(page)
     }
 
-    fn read(&self, node: &Node, view: &Arc<View>, user: Option<&str>) -> Result<AnyResponse, Refused> {
+    fn read(&self, node: &Node, view: &Arc<View>, user: Option<&str>) -> Result<Response, Refused> {
         let snapshots = &node.limits.snapshots;
         let unreadable = |error| Refused::Unreadable(error, view.database());
         let keep = |more: bool| {
@@ -122,14 +121,12 @@ impl Scan {
             Ok(snapshot)
         };
         Ok(match (self.projection, self.source) {
-            (Projection::Items, Source::Present) => {
-                Response::Scanned(self.items(view).map_err(unreadable)?).into()
-            }
+            (Projection::Items, Source::Present) => Response::Scanned(self.items(view).map_err(unreadable)?),
             (Projection::Items, Source::NewSnapshot | Source::Snapshot(_)) => {
                 let page = self.items(view).map_err(unreadable)?;
-                Response::SnapshotScanned(SnapshotPage { snapshot: keep(page.more)?, page }).into()
+                Response::SnapshotScanned(SnapshotPage { snapshot: keep(page.more)?, page })
             }
-            (Projection::Keys, _) => ExtensionResponse::Keys(self.keys(view).map_err(unreadable)?).into(),
+            (Projection::Keys, _) => Response::Keys(self.keys(view).map_err(unreadable)?),
             (Projection::Count, _) => {
                 let counted = view.count(&self.prefix, self.after.as_deref(), self.limit.into(), COUNT_STEP);
                 let (keys, last) = counted.map_err(unreadable)?;
@@ -139,7 +136,7 @@ impl Scan {
                     // A count that finishes in one step occupies no snapshot slot.
                     (None, Source::Present | Source::NewSnapshot) => None,
                 };
-                ExtensionResponse::Counted(CountStep { keys, next, at: view.applied().version }).into()
+                Response::Counted(CountStep { keys, next, at: view.applied().version })
             }
         })
     }

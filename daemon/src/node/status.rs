@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorumkv_protocol::client::{DamageFound, DamagedPart, GaveUp, NodeRole, NodeStatus};
-use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::{Epoch, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
 
@@ -119,7 +118,7 @@ impl Node {
     ///
     /// Older members that can are healthy. A remark would fail `kvctl status`, for which a rolling upgrade waits.
     fn release_remark(&self) -> Option<String> {
-        if !self.load.leads() || self.state().settings().protocol < TRANSACTIONS {
+        if !self.load.leads() {
             return None;
         }
         let configurations = self.topology.configurations();

@@ -228,7 +228,6 @@ impl Topology {
 
     /// Whether any member [speaks below](Self::speaks_below) this version.
     pub(crate) fn has_member_below(&self, protocol: u16) -> bool {
-        // Every response to an etcd client asks this, and the map is usually empty.
         let older_peers = self.older_peers.read();
         older_peers.iter().any(|(&node, &spoken)| {
             is_outdated(Some(spoken), protocol) && self.configurations().latest.member(node).is_some()

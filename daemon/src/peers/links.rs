@@ -123,7 +123,7 @@ impl Mesh {
     /// Connects, and waits for the other side's announcement. Earlier releases take the connection for a replica's, so
     /// nothing is sent before that.
     async fn open(&self, address: &str) -> Result<(MeshLink, Message), Contact> {
-        let hello = Hello::new(None, MESH_ROLE).in_all_versions();
+        let hello = Hello::new(None, MESH_ROLE);
         let (mut reader, writer, welcome) =
             self.node.dialer.connect(address, &hello, FRAME_LIMIT).await.map_err(explain)?;
         let own = self.shared.lock().participant.own.incarnation;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorumkv_links::frames::{self, ConnectionError, Writer};
 use quorumkv_protocol::frame::AT_WORK;
-use quorumkv_protocol::hello::SAYS_AT_WORK;
+use quorumkv_protocol::hello::AUXILIARY;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::node::replies::Connection;
@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// The keepalive timer of one connection.
 pub(crate) struct Keepalive {
     connection: Arc<Connection>,
-    /// `None` for clients that do not understand the message.
+    /// `None` on an auxiliary connection of 0.3.0, which does not expect the message.
     timer: Option<Pin<Box<Sleep>>>,
     /// Whether the timer runs. It only runs while a request is outstanding, because there may be thousands of
     /// idle connections.
@@ -32,7 +32,7 @@ pub(crate) struct Keepalive {
 impl Keepalive {
     /// For a client with this version of the protocol.
     pub(crate) fn new(connection: Arc<Connection>, version: u16) -> Self {
-        let timer = (version >= SAYS_AT_WORK).then(|| Box::pin(sleep(INTERVAL)));
+        let timer = (version != AUXILIARY.highest).then(|| Box::pin(sleep(INTERVAL)));
         Self { connection, timer, is_running: false }
     }
 

@@ -4,20 +4,20 @@ use quorumkv_links::greeting::{Denial, Greeting};
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::hello::Role;
-use quorumkv_protocol::login::{Credentials, LOGINS, ScramMessage};
+use quorumkv_protocol::login::{Credentials, ScramMessage};
 use quorumkv_secure::scram::{ClientFirst, Hash, ScramError, Server};
 use quorumkv_secure::{Caller, Login, LoginError, Mode};
 
 use crate::node::{Node, Principal, users_unknown};
 
-const LOGIN_REQUIRED: &str = "this node requires a login: give kvctl --secure DIR, or --user and --secret-file; a client of release 0.1.0 cannot log in";
+const LOGIN_REQUIRED: &str =
+    "this node requires a login: give kvctl --secure DIR, or --user and --secret-file";
 
 const UNBOUND: &str = "a login over TLS has to be bound to its connection by tls-exporter: connect without a proxy that adds TLS";
 
 /// Authenticates a client.
 pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result<Principal, Denial> {
-    if greeting.version() >= LOGINS
-        && let Some(Credentials::Scram { first }) = greeting.credentials()?
+    if let Some(Credentials::Scram { first }) = greeting.credentials()?
         && node.users.has_logins().await
     {
         return scram(node, greeting, &first).await;
@@ -74,7 +74,7 @@ async fn scram(node: &Node, greeting: &mut Greeting, first: &ScramMessage) -> Re
     let verifier = verifier.unwrap_or_else(|| node.security.mock_verifier(&user, Hash::Sha256));
     let (server, challenge) = Server::begin(first, verifier, greeting.binding.as_ref())
         .map_err(|error| Denial::NotPermitted(error.to_string()))?;
-    // Clients of earlier releases do not normalise, so a password of the file counts in both forms.
+    // Not every client normalises, so a password of the file counts in both forms.
     let server = server.accepting(node.security.users().normalised_verifier(&user).cloned());
     let signature = server.finish(greeting.challenge(challenge).await?.as_bytes());
     let login = Login { user: &user, address: greeting.address, mechanism: "SCRAM-SHA-256" };

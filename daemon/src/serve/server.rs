@@ -98,7 +98,7 @@ impl PeerHandler for Port {
             Some((expected, actual)) if expected != actual => Poll::Ready(()),
             Some(_) | None => Poll::Pending,
         });
-        let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded, version)).await?;
+        let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded)).await?;
         let remote = Remote { origin, principal, forwarded, is_node, version };
         tokio::select! {
             biased;

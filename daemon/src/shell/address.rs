@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
-use quorumkv_protocol::client::{Members, Request, Response};
+use quorumkv_protocol::client::Members;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Refusal};
-use quorumkv_protocol::{ClusterId, NodeId};
+use quorumkv_protocol::{ClusterId, NodeId, Request, Response};
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::ZOOKEEPER_TIMEOUT;

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::client::{Failure, Got, Response, Written};
+use quorumkv_protocol::client::{Failure, Got, Written};
 use quorumkv_protocol::command::CommandResult;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 use quorumkv_protocol::mutation::Outcome;
-use quorumkv_protocol::{ErrorCode, NodeId, Rejection, Version};
+use quorumkv_protocol::{ErrorCode, NodeId, Rejection, Response, Version};
 use quorumkv_replica::{Reply, Token};
 use slotmap::{DefaultKey, Key, KeyData, SlotMap};
 use tokio::sync::oneshot;
@@ -96,7 +95,7 @@ impl Pending {
             }
             (Reply::Ready, Waiting::Scan(reply, scan)) => scan.start(&self.node, reply),
             (Reply::Ready, Waiting::Barrier(passed)) => drop(passed.send(Ok(()))),
-            (Reply::Lease(answer), waiting) => waiting.respond(ExtensionResponse::Lease(answer)),
+            (Reply::Lease(answer), waiting) => waiting.respond(Response::Lease(answer)),
             (Reply::Refused(refusal), waiting) => waiting.respond(Response::Refused(refusal)),
             (Reply::Permitted, waiting) => waiting.respond(Response::Permitted),
             (Reply::NotPermitted(denial), waiting) => waiting.fail(not_permitted(denial)),
@@ -143,7 +142,7 @@ impl Pending {
     ) {
         let (path, deleted) = match outcome {
             Outcome::Executed { path, deleted } => (path, deleted),
-            Outcome::Rejected(reason) => return reply.send(ExtensionResponse::from(reason)),
+            Outcome::Rejected(reason) => return reply.send(Response::from(reason)),
             Outcome::Applied | Outcome::NotFound | Outcome::Mismatch { .. } => {
                 return reply.send(reused_id());
             }
@@ -159,7 +158,7 @@ impl Pending {
         };
         match replay {
             Some(replay) if arrival != Arrival::Forwarded => replay.start(&self.node, result, reply),
-            Some(_) | None => reply.send(ExtensionResponse::Executed(result)),
+            Some(_) | None => reply.send(Response::Executed(result)),
         }
     }
 
@@ -242,7 +241,7 @@ impl Waiting {
     }
 
     /// Sends a response that is not from the log.
-    fn respond(self, response: impl Into<AnyResponse>) {
+    fn respond(self, response: Response) {
         let mut response = response.into();
         match self {
             Self::Write { reply, arrival } | Self::Command { reply, arrival, .. } => {

@@ -7,11 +7,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorumkv_links::frames::{self, ConnectionError};
-use quorumkv_protocol::client::{Members, Request, RequestEnvelope, Response, ResponseEnvelope};
+use quorumkv_protocol::client::Members;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal};
-use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{
+    ClusterId, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version,
+};
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
@@ -272,7 +274,7 @@ pub(super) async fn ask(
     let asked = async {
         let (mut reader, mut writer, _) = node.dialer.connect(address, &hello, PEER_FRAME_LIMIT).await?;
         frames::send(&mut writer, &RequestEnvelope { correlation: 1, timeout_ms, body }).await?;
-        frames::receive::<ResponseEnvelope>(&mut reader).await.map(|answer| answer.body)
+        frames::receive_skipping_keepalives::<ResponseEnvelope>(&mut reader).await.map(|answer| answer.body)
     };
     timeout(ZOOKEEPER_TIMEOUT, asked).await.unwrap_or(Err(ConnectionError::Stalled))
 }

@@ -348,6 +348,7 @@ impl Start {
             age_probe: Some(self.config.heartbeat),
             caches_only_as_leader: true,
             protocol: VERSIONS.highest,
+            lowest_protocol: VERSIONS.lowest,
             ..Settings::default()
         };
         let warm_leases = WarmLeases::default();

@@ -1,18 +1,19 @@
 use super::*;
-use crate::entry::{Body, Effect, EvaluatedWrite, Outcome};
+use crate::entry::Body;
 use crate::ids::{ClientId, RequestId};
+use crate::mutation::{Effect, Mutation, Outcome};
 
 /// Writes of values with these lengths to one key that all of them share, and a delete.
-fn write(lengths: &[usize]) -> Body {
+fn write(lengths: &[usize]) -> Body<Mutation> {
     let memory = Bytes::from(vec![7; 10_000]);
-    let put = |length: &usize| Effect::Put { key: memory.slice(..9), value: memory.slice(..*length) };
+    let put = |length: &usize| Effect::put(memory.slice(..9), memory.slice(..*length));
     let delete = Effect::Delete { key: memory.slice(1..3) };
-    Body::Write(EvaluatedWrite {
-        request: RequestId { client: ClientId::new(u64::MAX), sequence: 1 << 40 },
-        floor: 3,
-        effects: lengths.iter().map(put).chain([delete]).collect(),
-        outcome: Outcome::Applied,
-    })
+    Body::Write(Mutation::of_request(
+        RequestId { client: ClientId::new(u64::MAX), sequence: 1 << 40 },
+        3,
+        lengths.iter().map(put).chain([delete]).collect(),
+        Outcome::Applied,
+    ))
 }
 
 #[test]

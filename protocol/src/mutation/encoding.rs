@@ -1,5 +1,5 @@
-//! The encoding of a [`Mutation`]: that of an [`EvaluatedWrite`](crate::entry::EvaluatedWrite), with one more
-//! variant of the effect and one more of the outcome.
+//! The encoding of a [`Mutation`]. A plain write has a short form, without metadata and controls, which every stored
+//! log may contain.
 
 use std::borrow::Cow;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Record, Row, RowKey};
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
-use crate::hello::TRANSACTIONS;
+use crate::history::TRANSACTIONS;
 use crate::ids::Version;
 use crate::rejection::{Limit, Rejection};
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::budget::{MAX_DECODED_ELEMENTS, bounded};
-use crate::hello::{ANY_NAMES, TRANSACTIONS};
+use crate::hello::ANY_NAMES;
+use crate::history::TRANSACTIONS;
 use crate::ids::Version;
 use crate::range::Span;
 use crate::rejection::{Limit, Rejection};

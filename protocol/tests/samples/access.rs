@@ -1,17 +1,15 @@
 //! Samples of users, roles, and the messages about them.
 
 use bytes::Bytes;
-use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{
     AccessChange, AccessRows, AccessSettings, Actor, Edit, ForwardedRequest, Grant, Hidden, Identity, Proof,
     Record, Role, Row, RowChange, RowKey, Scope, SecurityMode, SecurityStatus, Stamp, User, UserRequest,
     Whoami,
 };
-use quorumkv_protocol::client::Request;
 use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::lease::LeaseQuery;
+use quorumkv_protocol::{Request, Response, Version};
 
 use super::{key, request_id};
 
@@ -60,22 +58,17 @@ pub(crate) fn user_requests() -> Vec<UserRequest> {
     ]
 }
 
-pub(super) fn requests() -> Vec<ExtensionRequest> {
+pub(super) fn requests() -> Vec<Request> {
     let user = Identity { name: "web".into(), created: CREATED };
-    let forwarded =
-        user_requests().into_iter().map(|request| ExtensionRequest::As { user: user.clone(), request });
-    let own = [
-        ExtensionRequest::ReadAccess { keeps_snapshot: true },
-        ExtensionRequest::Whoami,
-        ExtensionRequest::Security,
-    ];
+    let forwarded = user_requests().into_iter().map(|request| Request::As { user: user.clone(), request });
+    let own = [Request::ReadAccess { keeps_snapshot: true }, Request::Whoami, Request::Security];
     own.into_iter().chain(forwarded).collect()
 }
 
-pub(super) fn responses() -> Vec<ExtensionResponse> {
+pub(super) fn responses() -> Vec<Response> {
     vec![
-        ExtensionResponse::Access(AccessRows { at: AT, rows: rows(), snapshot: Some(70_000) }),
-        ExtensionResponse::Whoami(Whoami {
+        Response::Access(AccessRows { at: AT, rows: rows(), snapshot: Some(70_000) }),
+        Response::Whoami(Whoami {
             name: Some("web".into()),
             proof: Proof::Password,
             roles: vec!["app".into()],
@@ -83,7 +76,7 @@ pub(super) fn responses() -> Vec<ExtensionResponse> {
             operate: true,
             admin: false,
         }),
-        ExtensionResponse::Security(SecurityStatus {
+        Response::Security(SecurityStatus {
             tls: SecurityMode::Require,
             login: SecurityMode::Allow,
             plain_connections: 3,
@@ -96,7 +89,7 @@ pub(super) fn responses() -> Vec<ExtensionResponse> {
 }
 
 /// Each actor and each kind of request.
-pub(crate) fn forwarded_requests() -> Vec<ExtensionRequest> {
+pub(crate) fn forwarded_requests() -> Vec<Request> {
     let user = |stamp| Actor::User { identity: Identity { name: "web".into(), created: CREATED }, stamp };
     let actors = [
         Actor::Node,
@@ -112,6 +105,6 @@ pub(crate) fn forwarded_requests() -> Vec<ExtensionRequest> {
     let singles = user_requests().into_iter().map(ForwardedRequest::Single);
     let requests =
         change.into_iter().chain([ForwardedRequest::Block(super::block::block().requests)]).chain(singles);
-    let forwarded = |(request, actor)| ExtensionRequest::Forwarded { actor, request };
+    let forwarded = |(request, actor)| Request::Forwarded { actor, request };
     requests.zip(actors.into_iter().cycle()).map(forwarded).collect()
 }

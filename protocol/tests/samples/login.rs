@@ -1,6 +1,7 @@
 //! The credentials and the frames of a login.
 
-use quorumkv_protocol::login::{Credentials, LoginProof, LoginReply, ScramMessage};
+use quorumkv_protocol::hello::HelloReply;
+use quorumkv_protocol::login::{Credentials, LoginProof, ScramMessage};
 
 fn message(text: &str) -> ScramMessage {
     ScramMessage(text.to_owned())
@@ -13,8 +14,8 @@ pub(crate) fn credentials() -> Vec<Credentials> {
     ]
 }
 
-pub(crate) fn replies() -> Vec<LoginReply> {
-    vec![LoginReply::Challenge(message("r=ab,s=AA==,i=4096")), LoginReply::Signature(message("v=AA=="))]
+pub(crate) fn replies() -> Vec<HelloReply> {
+    vec![HelloReply::Challenge(message("r=ab,s=AA==,i=4096")), HelloReply::Signature(message("v=AA=="))]
 }
 
 pub(crate) fn proof() -> LoginProof {

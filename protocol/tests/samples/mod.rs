@@ -15,18 +15,21 @@ pub(crate) mod version4;
 use bytes::Bytes;
 use quorumkv_protocol::client::{
     Consistency, DamageFound, DamagedPart, Evidence, Failure, GaveUp, Got, Item, MemberStatus, Members,
-    NodeRole, NodeStatus, Request, Response, Rule, Scanned, SnapshotPage, SnapshotProgress, Takeover,
-    Versioned, Witness, Write, WriteRequest, Written,
+    NodeRole, NodeStatus, Rule, Scanned, SnapshotPage, SnapshotProgress, Takeover, Versioned, Witness, Write,
+    WriteOutcome, WriteRequest, Written,
 };
-use quorumkv_protocol::entry::{Asked, Body, Effect, Entry, EvaluatedWrite, Outcome, Reconfiguration};
-use quorumkv_protocol::hello::{Hello, HelloReply, Limits, Role, Welcome};
+use quorumkv_protocol::entry::{Asked, Body, Entry, Reconfiguration};
+use quorumkv_protocol::hello::{AUXILIARY, Hello, HelloReply, Limits, Role, Welcome};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal, Replacement};
+use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, Compared, Digest, Heartbeat, HeartbeatReply, KeyAnswer, KeyProbe,
     PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply, SnapshotChunk, SnapshotPosition,
     Standing, Vote, VoteReply,
 };
-use quorumkv_protocol::{ClientId, ClusterId, EntryId, Epoch, ErrorCode, NodeId, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, ClusterId, EntryId, Epoch, ErrorCode, NodeId, Request, RequestId, Response, Version,
+};
 
 const NODE: NodeId = NodeId::new(0x1122_3344_5566_7788);
 const CLUSTER: ClusterId = ClusterId::new(0x99aa_bbcc_ddee_ff00);
@@ -66,7 +69,11 @@ pub(crate) fn roles() -> Vec<Role> {
 }
 
 pub(crate) fn hello(role: Role) -> Hello {
-    Hello { credentials: Bytes::from_static(b"secret"), ..Hello::new(Some(CLUSTER), role) }
+    Hello {
+        credentials: Bytes::from_static(b"secret"),
+        versions: AUXILIARY,
+        ..Hello::new(Some(CLUSTER), role)
+    }
 }
 
 pub(crate) fn hello_replies() -> Vec<HelloReply> {
@@ -180,7 +187,7 @@ pub(crate) fn responses() -> Vec<Response> {
         .collect();
     let items = vec![Item { key: key(), value: versioned() }];
     responses.extend([
-        Response::Written(Written { outcome: Outcome::Applied, version: Version::new(1), leader: None }),
+        Response::Written(Written { outcome: WriteOutcome::Applied, version: Version::new(1), leader: None }),
         Response::Got(Got {
             value: Some(versioned()),
             age_ms: None,
@@ -285,22 +292,18 @@ pub(crate) fn node_roles() -> Vec<NodeRole> {
     vec![Forming, Follower, Contender, Leader, Learner, Outsider]
 }
 
-pub(crate) fn outcomes() -> Vec<Outcome> {
-    vec![Outcome::Applied, Outcome::NotFound, Outcome::Mismatch { actual: Version::new(300) }]
+pub(crate) fn outcomes() -> Vec<WriteOutcome> {
+    vec![WriteOutcome::Applied, WriteOutcome::NotFound, WriteOutcome::Mismatch { actual: Version::new(300) }]
 }
 
 pub(crate) fn effects() -> Vec<Effect> {
-    vec![Effect::Put { key: key(), value: value() }, Effect::Delete { key: key() }]
+    vec![Effect::put(key(), value()), Effect::Delete { key: key() }]
 }
 
-pub(crate) fn bodies() -> Vec<Body> {
-    let write = EvaluatedWrite {
-        request: request_id(),
-        floor: 127,
-        effects: effects().into(),
-        outcome: Outcome::Applied,
-    };
-    let nothing = EvaluatedWrite { effects: [].into_iter().collect(), outcome: Outcome::NotFound, ..write };
+pub(crate) fn bodies() -> Vec<Body<Mutation>> {
+    let write = Mutation::of_request(request_id(), 127, effects().into(), WriteOutcome::Applied.into());
+    let nothing =
+        Mutation::of_request(request_id(), 127, [].into_iter().collect(), WriteOutcome::NotFound.into());
     let configuration = Configuration { id: entry_id(7, 45), ..configuration() };
     let asked = Some(Asked { request: request_id(), floor: 127 });
     let change = Reconfiguration { asked, configuration: configuration.clone() };
@@ -354,17 +357,18 @@ pub(crate) fn refusals() -> Vec<Refusal> {
     ]
 }
 
-fn entries() -> Vec<Arc<Entry>> {
-    let entry =
-        |(version, body): (u64, Body)| Arc::new(Entry { id: entry_id(7, version), body: body.into() });
+fn entries() -> Vec<Arc<Entry<Mutation>>> {
+    let entry = |(version, body): (u64, Body<Mutation>)| {
+        Arc::new(Entry { id: entry_id(7, version), body: body.into() })
+    };
     (42..).zip(bodies().into_iter().take(3)).map(entry).collect()
 }
 
-fn append() -> Append {
+fn append() -> Append<Mutation> {
     Append { epoch: epoch(7), previous: entry_id(6, 41), entries: entries(), committed: Version::new(40) }
 }
 
-pub(crate) fn votes() -> Vec<Vote> {
+pub(crate) fn votes() -> Vec<Vote<Mutation>> {
     vec![
         Vote::Prepare { epoch: epoch(8), configuration: EntryId::ZERO },
         Vote::Write(append()),
@@ -392,7 +396,7 @@ fn position() -> SnapshotPosition {
     SnapshotPosition { snapshot: entry_id(6, 30), cursor: Bytes::from_static(b"cursor") }
 }
 
-pub(crate) fn propagates() -> Vec<Propagate> {
+pub(crate) fn propagates() -> Vec<Propagate<Mutation>> {
     vec![
         Propagate::Committed { epoch: epoch(7), committed: Version::new(44) },
         Propagate::Entries(append()),
@@ -403,10 +407,10 @@ pub(crate) fn propagates() -> Vec<Propagate> {
     ]
 }
 
-pub(crate) fn propagate_replies() -> Vec<PropagateReply> {
+pub(crate) fn propagate_replies() -> Vec<PropagateReply<Mutation>> {
     let chunk = SnapshotChunk { position: position(), next: Some(key()), data: value(), checksum: CHECKSUM };
     let last = SnapshotChunk { next: None, ..chunk.clone() };
-    let mut replies: Vec<PropagateReply> =
+    let mut replies: Vec<PropagateReply<Mutation>> =
         append_replies().into_iter().map(PropagateReply::Entries).collect();
     replies.extend([
         PropagateReply::Fetched { epoch: epoch(7), previous: entry_id(6, 41), entries: entries() },
@@ -445,7 +449,7 @@ pub(crate) fn read_sample_reply() -> ReadSampleReply {
     ReadSampleReply { configuration: entry_id(6, 20), standing, keys: key_answers() }
 }
 
-pub(crate) fn peer_messages() -> Vec<PeerMessage> {
+pub(crate) fn peer_messages() -> Vec<PeerMessage<Mutation>> {
     let heartbeat =
         Heartbeat { epoch: epoch(7), committed: Version::new(43), last: Version::new(44), compare: None };
     let compare = Compare { round: 9, version: Version::new(44), begin: key(), bytes: 4 << 20 };

@@ -37,7 +37,7 @@ pub(crate) fn access_controls() -> Vec<Control> {
     super::access::row_changes().into_iter().map(Box::new).map(Control::Access).collect()
 }
 
-/// One mutation for each feature that older releases cannot read.
+/// One mutation for each feature beyond a plain write.
 pub(crate) fn extended() -> Vec<(&'static str, Mutation)> {
     let of = |effects: Vec<Effect>, outcome| Mutation::of_request(request_id(), 127, effects.into(), outcome);
     let (deletes, removal) = (vec![Effect::Delete { key: key() }], vec![Control::RemoveLease(LEASE)]);

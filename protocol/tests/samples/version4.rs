@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::export::{ExportCursor, ExportPage, ExportRequest};
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::history::{ClusterSettings, HistoryPage, HistoryRequest, HistoryStatus, Retention};
 use quorumkv_protocol::lease::{Lease, LeaseAnswer, LeaseKeysRequest, LeasePhase, LeaseQuery, LeaseStatus};
 use quorumkv_protocol::range::{
@@ -13,7 +12,7 @@ use quorumkv_protocol::transaction::{
     Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction, TransactionResult,
 };
 use quorumkv_protocol::watch::{Event, WatchFilter, WatchId, WatchRequest, WatchResponse};
-use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
+use quorumkv_protocol::{LeaseId, Limit, Rejection, Request, Response, Version};
 
 use super::{key, leader, request_id, value};
 
@@ -164,7 +163,7 @@ fn export_cursor() -> ExportCursor {
     ExportCursor { snapshot: 70_000, lease: Some(LEASE), key: Some(key()) }
 }
 
-pub(crate) fn requests() -> Vec<ExtensionRequest> {
+pub(crate) fn requests() -> Vec<Request> {
     let (request, since) = (request_id(), Version::new(40));
     let command = Command::Transaction(transaction());
     let get = Step::Get { span: Span::Key(key()), options: RangeOptions::default() };
@@ -175,23 +174,20 @@ pub(crate) fn requests() -> Vec<ExtensionRequest> {
         continues: true,
     };
     let mut requests = vec![
-        ExtensionRequest::Command(CommandRequest { request, floor: 127, since, command }),
-        ExtensionRequest::Query { transaction: Transaction { steps: vec![get] }, at: ReadPoint::Since(AT) },
-        ExtensionRequest::Range(range),
-        ExtensionRequest::LeaseKeys(LeaseKeysRequest { lease: LEASE, after: Some(key()), limit: 500 }),
-        ExtensionRequest::History(HistoryRequest { key: key(), before: Some(AT), limit: 500 }),
-        ExtensionRequest::HistoryStatus,
-        ExtensionRequest::Export(ExportRequest {
-            prefix: Bytes::from_static(b"k"),
-            cursor: Some(export_cursor()),
-        }),
-        ExtensionRequest::OpenWatchStream,
+        Request::Command(CommandRequest { request, floor: 127, since, command }),
+        Request::Query { transaction: Transaction { steps: vec![get] }, at: ReadPoint::Since(AT) },
+        Request::Range(range),
+        Request::LeaseKeys(LeaseKeysRequest { lease: LEASE, after: Some(key()), limit: 500 }),
+        Request::History(HistoryRequest { key: key(), before: Some(AT), limit: 500 }),
+        Request::HistoryStatus,
+        Request::Export(ExportRequest { prefix: Bytes::from_static(b"k"), cursor: Some(export_cursor()) }),
+        Request::OpenWatchStream,
     ];
-    requests.extend(lease_queries().into_iter().map(ExtensionRequest::Lease));
+    requests.extend(lease_queries().into_iter().map(Request::Lease));
     requests
 }
 
-pub(crate) fn responses() -> Vec<ExtensionResponse> {
+pub(crate) fn responses() -> Vec<Response> {
     let result = || RangeResult { items: vec![item()], count: 1, more: true };
     let (path, reads) = (Path(0b101), vec![result(), RangeResult::default()]);
     let status = LeaseStatus { id: LEASE, ttl_ms: 15_000, remaining_ms: 7000 };
@@ -211,20 +207,15 @@ pub(crate) fn responses() -> Vec<ExtensionResponse> {
         leader: leader(),
     };
     vec![
-        ExtensionResponse::Rejected { reason: Rejection::LeaseNotFound(LEASE), message: "gone".to_owned() },
-        ExtensionResponse::Executed(executed),
-        ExtensionResponse::Queried(TransactionResult { at: AT, path, reads }),
-        ExtensionResponse::Range(RangePage { result: result(), at: AT, snapshot: Some(70_000) }),
-        ExtensionResponse::Lease(LeaseAnswer { leases: vec![status], more: true }),
-        ExtensionResponse::History(HistoryPage {
-            events: events(),
-            more: true,
-            compacted: Version::new(200),
-            at: AT,
-        }),
-        ExtensionResponse::HistoryStatus(HistoryStatus { settings: SETTINGS, at: AT, bytes: 70_000 }),
-        ExtensionResponse::Exported(export),
-        ExtensionResponse::WatchStreamOpened,
+        Response::Rejected { reason: Rejection::LeaseNotFound(LEASE), message: "gone".to_owned() },
+        Response::Executed(executed),
+        Response::Queried(TransactionResult { at: AT, path, reads }),
+        Response::Range(RangePage { result: result(), at: AT, snapshot: Some(70_000) }),
+        Response::Lease(LeaseAnswer { leases: vec![status], more: true }),
+        Response::History(HistoryPage { events: events(), more: true, compacted: Version::new(200), at: AT }),
+        Response::HistoryStatus(HistoryStatus { settings: SETTINGS, at: AT, bytes: 70_000 }),
+        Response::Exported(export),
+        Response::WatchStreamOpened,
     ]
 }
 

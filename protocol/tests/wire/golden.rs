@@ -10,22 +10,19 @@ use std::fmt::{Debug, Write as _};
 
 use bytes::BytesMut;
 use expect_test::expect_file;
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{Proof, Record, SecurityMode};
-use quorumkv_protocol::client::{
-    Consistency, DamagedPart, NodeRole, Request, RequestEnvelope, Response, ResponseEnvelope, Rule, Write,
-};
-use quorumkv_protocol::entry::{Body, Effect, Entry, Outcome};
-use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponseEnvelope};
+use quorumkv_protocol::client::{Consistency, DamagedPart, NodeRole, Rule, Write, WriteOutcome};
+use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::frame::{self, FrameDecoder, PEER_FRAME_LIMIT};
-use quorumkv_protocol::hello::{Hello, HelloReply, Role};
-use quorumkv_protocol::login::AnyHelloReply;
+use quorumkv_protocol::hello::{AUXILIARY, Hello, Role};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Refusal};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{
     AppendReply, KeyAnswer, PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample,
     ReadSampleReply, Vote, VoteReply,
 };
 use quorumkv_protocol::range::{Order, Projection};
+use quorumkv_protocol::{ErrorCode, Request, RequestEnvelope, ResponseEnvelope};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -42,7 +39,7 @@ trait Variants: Sized + 'static {
 /// Names all variants of enums. The match has no wildcard, so a variant that is missing here does not
 /// compile.
 macro_rules! variants {
-    ($($type:ident { $($variant:ident),+ $(,)? })+) => {$(
+    ($($type:ty { $($variant:ident),+ $(,)? })+) => {$(
         impl Variants for $type {
             const NAMES: &'static [&'static str] = &[$(stringify!($variant)),+];
             fn name(&self) -> &'static str {
@@ -56,39 +53,32 @@ macro_rules! variants {
 
 variants! {
     Role { Client, Forwarder, Peer }
-    HelloReply { Welcome, Refused }
     ErrorCode {
         Malformed, UnsupportedVersion, WrongCluster, NotPermitted, TooLarge, Overloaded, NotReady, NotLeader,
         NoQuorum, OutcomeUnknown, Superseded, RequestExpired, Conflict, ReadTimedOut, Corruption, DiskFull,
         ShuttingDown, NotMember,
     }
-    Request { Write, Get, Scan, Status, Stop, Members, Change, Drain, ScanSnapshot }
     Write { Put, Delete, CompareAndSet }
     Consistency { Quorum, Local }
-    Response {
-        Written, Got, Scanned, Status, Stopping, Failed, Members, Refused, Permitted, Draining, SnapshotScanned,
-        SnapshotGone,
-    }
     Rule { KnownCommitted, Chosen }
     NodeRole { Forming, Follower, Contender, Leader, Learner, Outsider }
-    Body { Open, Write, Configure }
-    Effect { Put, Delete }
-    Outcome { Applied, NotFound, Mismatch }
+    Body<Mutation> { Open, Write, Configure }
+    WriteOutcome { Applied, NotFound, Mismatch }
     Change { AddLearner, Promote, Remove, Replace }
     Refusal {
         ChangeInFlight, EpochNotCommitted, UnknownNode, AlreadyMember, LastVoter, TooFewLive, NotCaughtUp,
         AddressTaken, Unsound,
     }
-    PeerMessage {
+    PeerMessage<Mutation> {
         Vote, VoteReply, Propagate, PropagateReply, ReadSample, ReadSampleReply, Heartbeat, HeartbeatReply,
         NotMember, Doubt, Leaderless,
     }
-    Vote { Prepare, Write }
+    Vote<Mutation> { Prepare, Write }
     VoteReply { Granted, Write, Refused }
     AppendReply { Accepted, Diverged }
-    Propagate { Committed, Entries, Restore, Fetch, Differs }
+    Propagate<Mutation> { Committed, Entries, Restore, Fetch, Differs }
     DamagedPart { State, Log }
-    PropagateReply { Entries, Fetched, Chunk, Unavailable, Refused }
+    PropagateReply<Mutation> { Entries, Fetched, Chunk, Unavailable, Refused }
     KeyAnswer { Absent, Present }
 }
 
@@ -97,15 +87,12 @@ variants! {
 struct Golden(String);
 
 impl Golden {
-    /// A line for one message; its bytes must decode to the same message.
+    /// A line for one message.
     fn line<T>(&mut self, name: &str, message: &T)
     where
         T: Serialize + DeserializeOwned + PartialEq + Debug,
     {
-        let mut body = BytesMut::new();
-        frame::encode_body(message, &mut body);
-        assert_eq!(frame::decode::<T>(&body).as_ref(), Ok(message), "{name} does not come back");
-        writeln!(self.0, "{name}: {}", hex(&body)).unwrap();
+        writeln!(self.0, "{name}: {}", hex(&encoded(name, message))).unwrap();
     }
 
     /// A line for each sample of an enum; every variant must have one.
@@ -127,22 +114,45 @@ impl Golden {
     where
         T: Serialize + DeserializeOwned + PartialEq + Debug,
     {
+        self.numbered_after(&[], type_name, samples);
+    }
+
+    /// As [`numbered`](Self::numbered), for the variants whose tags begin with 127. The lines omit that byte.
+    fn long_tagged<T>(&mut self, name: &str, samples: Vec<T>)
+    where
+        T: Serialize + DeserializeOwned + PartialEq + Debug,
+    {
+        self.numbered_after(&[LONG], name, samples);
+    }
+
+    fn numbered_after<T>(&mut self, prefix: &[u8], type_name: &str, samples: Vec<T>)
+    where
+        T: Serialize + DeserializeOwned + PartialEq + Debug,
+    {
         let mut covered = BTreeSet::new();
         for sample in samples {
-            self.line(&format!("{type_name}.{}", variant_name(&sample)), &sample);
-            let mut body = BytesMut::new();
-            frame::encode_body(&sample, &mut body);
-            covered.insert(body[0]);
+            let name = format!("{type_name}.{}", variant_name(&sample));
+            let body = encoded(&name, &sample);
+            let rest = body.strip_prefix(prefix).expect("the tag begins with the prefix");
+            writeln!(self.0, "{name}: {}", hex(rest)).unwrap();
+            covered.insert(rest[0]);
         }
-        let unknown = frame::decode::<T>(&[u8::MAX >> 1]);
-        for number in (0..u8::MAX >> 1).filter(|number| !covered.contains(number)) {
-            assert_eq!(
-                frame::decode::<T>(&[number]),
-                unknown,
-                "variant {number} of {type_name} needs a sample"
-            );
+        let decode = |number| frame::decode::<T>(&[prefix, &[number]].concat());
+        for number in (0..LONG).filter(|number| !covered.contains(number)) {
+            assert_eq!(decode(number), decode(LONG - 1), "variant {number} of {type_name} needs a sample");
         }
     }
+}
+
+/// The first byte of a tag that has two.
+const LONG: u8 = 127;
+
+/// The bytes of a message, which must decode to the same message.
+fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, message: &T) -> BytesMut {
+    let mut body = BytesMut::new();
+    frame::encode_body(message, &mut body);
+    assert_eq!(frame::decode::<T>(&body).as_ref(), Ok(message), "{name} does not come back");
+    body
 }
 
 /// The name of a variant of a non-exhaustive enum, which no match can name completely.
@@ -157,15 +167,19 @@ fn hex(bytes: &[u8]) -> String {
     })
 }
 
+fn anonymous_hello() -> Hello {
+    Hello { versions: AUXILIARY, ..Hello::new(None, samples::roles().remove(0)) }
+}
+
 #[test]
 fn the_handshake_keeps_its_bytes() {
     let mut golden = Golden::default();
     for role in samples::roles() {
         golden.line(&format!("Hello, {}", role.name()), &samples::hello(role));
     }
-    golden.line("Hello, no cluster", &Hello::new(None, samples::roles().remove(0)));
+    golden.line("Hello, no cluster", &anonymous_hello());
     golden.all("Role", samples::roles());
-    golden.all("HelloReply", samples::hello_replies());
+    golden.numbered("HelloReply", samples::hello_replies());
     golden.all("ErrorCode", samples::error_codes());
     expect_file!["../golden/hello.txt"].assert_eq(&golden.0);
 }
@@ -174,11 +188,11 @@ fn the_handshake_keeps_its_bytes() {
 fn a_login_keeps_its_bytes_and_shows_none_of_them() {
     let mut golden = Golden::default();
     golden.numbered("Credentials", samples::login::credentials());
-    golden.numbered("LoginReply", samples::login::replies());
+    golden.long_tagged("LoginReply", samples::login::replies());
     golden.line("LoginProof", &samples::login::proof());
-    golden.line("AnyHelloReply", &AnyHelloReply::Extension(samples::login::replies().remove(1)));
+    golden.line("AnyHelloReply", &samples::login::replies().remove(1));
     let credentials = samples::login::credentials().remove(1);
-    let hello = Hello::new(None, samples::roles().remove(0)).with_credentials(&credentials);
+    let hello = anonymous_hello().with_credentials(&credentials);
     golden.line("Hello, Scram", &hello);
     expect_file!["../golden/login.txt"].assert_eq(&golden.0);
 
@@ -192,17 +206,17 @@ fn a_login_keeps_its_bytes_and_shows_none_of_them() {
 fn client_messages_keep_their_bytes() {
     let mut golden = Golden::default();
     for body in samples::requests() {
-        let name = format!("RequestEnvelope, {}", body.name());
+        let name = format!("RequestEnvelope, {}", variant_name(&body));
         golden.line(&name, &RequestEnvelope { correlation: 300, timeout_ms: 10_000, body });
     }
     for body in samples::responses() {
-        let name = format!("ResponseEnvelope, {}", body.name());
+        let name = format!("ResponseEnvelope, {}", variant_name(&body));
         golden.line(&name, &ResponseEnvelope { correlation: 300, body });
     }
-    golden.all("Request", samples::requests());
+    golden.numbered("Request", samples::requests());
     golden.all("Write", samples::writes());
     golden.all("Consistency", samples::consistencies());
-    golden.all("Response", samples::responses());
+    golden.numbered("Response", samples::responses());
     golden.all("Rule", samples::rules());
     golden.all("NodeRole", samples::node_roles());
     golden.all("DamagedPart", samples::damaged_parts());
@@ -214,11 +228,11 @@ fn extensions_keep_their_bytes() {
     let mut golden = Golden::default();
     for body in samples::extension::requests() {
         let name = format!("AnyRequestEnvelope, {}", variant_name(&body));
-        golden.line(&name, &AnyRequestEnvelope { correlation: 300, timeout_ms: 10_000, body: body.into() });
+        golden.line(&name, &RequestEnvelope { correlation: 300, timeout_ms: 10_000, body });
     }
     for body in samples::extension::responses() {
         let name = format!("AnyResponseEnvelope, {}", variant_name(&body));
-        golden.line(&name, &AnyResponseEnvelope { correlation: 300, body: body.into() });
+        golden.line(&name, &ResponseEnvelope { correlation: 300, body });
     }
     expect_file!["../golden/extension.txt"].assert_eq(&golden.0);
 }
@@ -226,8 +240,8 @@ fn extensions_keep_their_bytes() {
 #[test]
 fn the_types_of_version_4_keep_their_bytes() {
     let mut golden = Golden::default();
-    golden.numbered("ExtensionRequest", samples::extension::requests());
-    golden.numbered("ExtensionResponse", samples::extension::responses());
+    golden.long_tagged("ExtensionRequest", samples::extension::requests());
+    golden.long_tagged("ExtensionResponse", samples::extension::responses());
     golden.numbered("Command", version4::commands());
     golden.numbered("Step", version4::steps());
     golden.numbered("Comparison", version4::tests().into_iter().map(|test| test.comparison).collect());
@@ -267,20 +281,6 @@ fn mutations_keep_their_bytes() {
 }
 
 #[test]
-fn messages_of_earlier_versions_have_the_same_bytes_in_either_envelope() {
-    let (mut plain, mut any) = (Golden::default(), Golden::default());
-    for body in samples::requests() {
-        any.line("", &AnyRequestEnvelope { correlation: 300, timeout_ms: 10_000, body: body.clone().into() });
-        plain.line("", &RequestEnvelope { correlation: 300, timeout_ms: 10_000, body });
-    }
-    for body in samples::responses() {
-        any.line("", &AnyResponseEnvelope { correlation: 300, body: body.clone().into() });
-        plain.line("", &ResponseEnvelope { correlation: 300, body });
-    }
-    assert_eq!(any.0, plain.0);
-}
-
-#[test]
 fn entries_keep_their_bytes() {
     let mut golden = Golden::default();
     for body in samples::bodies() {
@@ -290,7 +290,9 @@ fn entries_keep_their_bytes() {
         );
     }
     golden.all("Body", samples::bodies());
-    golden.all("Effect", samples::effects());
+    for effect in samples::effects() {
+        golden.line(&format!("Effect.{}", variant_name(&effect)), &effect);
+    }
     golden.all("Outcome", samples::outcomes());
     golden.line::<Configuration>("Configuration", &samples::configuration());
     expect_file!["../golden/entry.txt"].assert_eq(&golden.0);

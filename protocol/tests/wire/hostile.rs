@@ -1,11 +1,13 @@
 //! Bytes that no correct peer sends: each is rejected early and cheaply.
 
 use bytes::{BufMut, BytesMut};
-use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope};
-use quorumkv_protocol::entry::{Effect, Entry, MAX_EFFECTS};
+use quorumkv_protocol::entry::{Entry, MAX_EFFECTS};
 use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder, FrameError};
 use quorumkv_protocol::hello::{Hello, HelloReply};
+use quorumkv_protocol::mutation::Effect;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{MAX_ENTRIES, MAX_KEYS, PeerEnvelope, PeerMessage};
+use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -72,7 +74,7 @@ fn overlong_varints_are_refused() {
 fn unknown_variants_are_refused() {
     assert_malformed::<RequestEnvelope>(&[5, 1, 8]);
     assert_malformed::<ResponseEnvelope>(&[5, 10]);
-    assert_malformed::<PeerEnvelope>(&[5, 10]);
+    assert_malformed::<PeerEnvelope<Mutation>>(&[5, 10]);
     assert_malformed::<HelloReply>(&[2]);
     // An option and a boolean have two forms each.
     assert_malformed::<RequestEnvelope>(&[5, 1, 1, 0, 0, 2]);
@@ -97,17 +99,17 @@ fn wrong_lengths_are_refused() {
         assert_malformed::<RequestEnvelope>(&[&[5, 1, 1][..], &varint(length)].concat());
         // A sample with more keys than there are, and an append with more entries.
         let sample = [&[5, 4, 0, 0, 0, 0][..], &varint(length)].concat();
-        assert_malformed::<PeerEnvelope>(&sample);
+        assert_malformed::<PeerEnvelope<Mutation>>(&sample);
         let append = [&[5, 0, 1, 0, 0, 0, 0, 0][..], &varint(length)].concat();
-        assert_malformed::<PeerEnvelope>(&append);
+        assert_malformed::<PeerEnvelope<Mutation>>(&append);
     }
 }
 
 #[test]
 fn the_body_of_an_entry_has_one_form_too() {
-    assert!(frame::decode::<Entry>(&[0, 0, 0, 1, 0]).is_ok());
-    assert_malformed::<Entry>(&[0, 0, 0, 2, 0, 0]);
-    assert_malformed::<Entry>(&[0, 0, 0, 2, 0x80, 0]);
+    assert!(frame::decode::<Entry<Mutation>>(&[0, 0, 0, 1, 0]).is_ok());
+    assert_malformed::<Entry<Mutation>>(&[0, 0, 0, 2, 0, 0]);
+    assert_malformed::<Entry<Mutation>>(&[0, 0, 0, 2, 0x80, 0]);
 }
 
 #[test]
@@ -116,19 +118,21 @@ fn sequences_over_their_bound_are_refused_and_full_ones_are_not() {
         let header = [&[5, 4, 0, 0, 0, 0][..], &varint(keys as u64)].concat();
         [header, vec![0; 2 * keys]].concat()
     };
-    let PeerMessage::ReadSample(full) = frame::decode::<PeerEnvelope>(&sample(MAX_KEYS)).unwrap().body else {
+    let PeerMessage::ReadSample(full) =
+        frame::decode::<PeerEnvelope<Mutation>>(&sample(MAX_KEYS)).unwrap().body
+    else {
         panic!("the bytes are those of a sample");
     };
     assert_eq!(full.keys.len(), MAX_KEYS);
-    assert_malformed::<PeerEnvelope>(&sample(MAX_KEYS + 1));
+    assert_malformed::<PeerEnvelope<Mutation>>(&sample(MAX_KEYS + 1));
 
     let append = |entries: usize| {
         let header = [&[5, 0, 1, 0, 0, 0, 0, 0][..], &varint(entries as u64)].concat();
         // Each has an id, the length of its body and a body, which opens an epoch.
         [header, [0, 0, 0, 1, 0].repeat(entries), vec![0]].concat()
     };
-    assert!(frame::decode::<PeerEnvelope>(&append(MAX_ENTRIES)).is_ok());
-    assert_malformed::<PeerEnvelope>(&append(MAX_ENTRIES + 1));
+    assert!(frame::decode::<PeerEnvelope<Mutation>>(&append(MAX_ENTRIES)).is_ok());
+    assert_malformed::<PeerEnvelope<Mutation>>(&append(MAX_ENTRIES + 1));
 }
 
 #[test]
@@ -143,10 +147,10 @@ fn small_elements_that_grow_in_memory_exhaust_the_budget() {
         let header = [&[5, 0, 1, 0, 0, 0, 0, 0][..], &varint(entries as u64)].concat();
         [header, entry.repeat(entries), vec![0]].concat()
     };
-    assert!(frame::decode::<PeerEnvelope>(&append(100)).is_ok());
-    assert_malformed::<PeerEnvelope>(&append(MAX_ENTRIES));
+    assert!(frame::decode::<PeerEnvelope<Mutation>>(&append(100)).is_ok());
+    assert_malformed::<PeerEnvelope<Mutation>>(&append(MAX_ENTRIES));
     // The next frame starts with its own budget.
-    assert!(frame::decode::<PeerEnvelope>(&append(100)).is_ok());
+    assert!(frame::decode::<PeerEnvelope<Mutation>>(&append(100)).is_ok());
 }
 
 #[test]

@@ -5,7 +5,6 @@ mod blocks;
 mod golden;
 mod hostile;
 mod large;
-mod mutation;
 mod rights;
 mod roundtrip;
 #[path = "../samples/mod.rs"]

@@ -7,18 +7,16 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::access::{Denial, Grant, Right, Rights, Role, Scope};
-use quorumkv_protocol::client::{Consistency, Request, Write, WriteRequest};
+use quorumkv_protocol::client::{Consistency, Write, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::export::ExportRequest;
-use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 use quorumkv_protocol::history::HistoryRequest;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::range::{RangeOptions, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{LeaseUpdate, Step, Test, Transaction};
 use quorumkv_protocol::watch::WatchFilter;
-use quorumkv_protocol::{ClientId, RequestId, Version};
+use quorumkv_protocol::{ClientId, LeaseId, Request, RequestId, Version};
 
 use crate::samples;
 
@@ -93,18 +91,18 @@ fn grants() -> impl Strategy<Value = Vec<Grant>> {
     vec((scope, any::<(bool, bool)>()).prop_map(|(scope, (read, write))| Grant { scope, read, write }), 0..10)
 }
 
-fn command(command: Command) -> AnyRequest {
+fn command(command: Command) -> Request {
     let request = RequestId { client: ClientId::new(1), sequence: 1 };
-    ExtensionRequest::Command(CommandRequest { request, floor: 1, since: Version::ZERO, command }).into()
+    Request::Command(CommandRequest { request, floor: 1, since: Version::ZERO, command })
 }
 
-fn write(write: Write) -> AnyRequest {
+fn write(write: Write) -> Request {
     let request = RequestId { client: ClientId::new(1), sequence: 1 };
-    Request::Write(WriteRequest { request, floor: 1, since: Version::ZERO, write }).into()
+    Request::Write(WriteRequest { request, floor: 1, since: Version::ZERO, write })
 }
 
 /// Every request that names a key, a prefix or a span, with what it needs.
-fn requests_on(key: &Bytes, prefix: &Bytes, span: &Span) -> Vec<(AnyRequest, Needed)> {
+fn requests_on(key: &Bytes, prefix: &Bytes, span: &Span) -> Vec<(Request, Needed)> {
     let (k, p, value) = (|| key.clone(), || prefix.clone(), Bytes::new);
     let (consistency, limit, after) = (Consistency::Local, 1, || Some(key.clone()));
     let [reads, writes] = [Right::Read, Right::Write].map(|right| needs(right, |other| other == key));
@@ -119,20 +117,14 @@ fn requests_on(key: &Bytes, prefix: &Bytes, span: &Span) -> Vec<(AnyRequest, Nee
         (write(Write::Put { key: k(), value: value() }), writes.clone()),
         (write(Write::Delete { key: k() }), writes.clone()),
         (write(Write::CompareAndSet { key: k(), expected: Version::ZERO, value: value() }), &reads | &writes),
-        (Request::Get { key: k(), consistency, evidence: false }.into(), reads.clone()),
-        (ExtensionRequest::History(HistoryRequest { key: k(), before: None, limit }).into(), reads),
-        (Request::Scan { prefix: p(), after: after(), limit, consistency }.into(), scans.clone()),
-        (
-            Request::ScanSnapshot { snapshot: Some(1), prefix: p(), after: after(), limit }.into(),
-            scans.clone(),
-        ),
-        (
-            ExtensionRequest::ScanKeys { prefix: p(), after: after(), limit, consistency }.into(),
-            scans.clone(),
-        ),
-        (ExtensionRequest::Count { prefix: p(), cursor: None, limit, consistency }.into(), scans.clone()),
-        (ExtensionRequest::Export(ExportRequest { prefix: p(), cursor: None }).into(), scans),
-        (ExtensionRequest::Range(range).into(), needs_span(Right::Read, span)),
+        (Request::Get { key: k(), consistency, evidence: false }, reads.clone()),
+        (Request::History(HistoryRequest { key: k(), before: None, limit }), reads),
+        (Request::Scan { prefix: p(), after: after(), limit, consistency }, scans.clone()),
+        (Request::ScanSnapshot { snapshot: Some(1), prefix: p(), after: after(), limit }, scans.clone()),
+        (Request::ScanKeys { prefix: p(), after: after(), limit, consistency }, scans.clone()),
+        (Request::Count { prefix: p(), cursor: None, limit, consistency }, scans.clone()),
+        (Request::Export(ExportRequest { prefix: p(), cursor: None }), scans),
+        (Request::Range(range), needs_span(Right::Read, span)),
     ]
 }
 
@@ -175,7 +167,7 @@ proptest! {
             let transaction = nested(step, &branches);
             prop_assert_eq!(rights.permits_gets(&transaction), !is_get || is_granted(&grants, &needed));
             requests.push((command(Command::Transaction(transaction.clone())), needed.clone()));
-            requests.push((ExtensionRequest::Query { transaction, at: ReadPoint::Local }.into(), needed));
+            requests.push((Request::Query { transaction, at: ReadPoint::Local }, needed));
         }
         for (request, needed) in requests {
             prop_assert_eq!(rights.check(&request).is_ok(), is_granted(&grants, &needed), "{:?}", request);
@@ -206,15 +198,11 @@ fn each_kind_of_caller_may_make_exactly_its_requests() {
         Rights::anonymous(),
         Rights::admin(),
     ];
-    let base = samples::requests().into_iter().map(AnyRequest::from);
-    let extensions = samples::extension::requests().into_iter().map(AnyRequest::from);
+    let base = samples::requests().into_iter();
+    let extensions = samples::extension::requests().into_iter();
     for request in base.chain(extensions).chain(samples::version4::commands().into_iter().map(command)) {
-        let is_forwarded = matches!(
-            request,
-            AnyRequest::Extension(
-                ExtensionRequest::As { .. } | ExtensionRequest::Block(_) | ExtensionRequest::Forwarded { .. }
-            )
-        );
+        let is_forwarded =
+            matches!(request, Request::As { .. } | Request::Block(_) | Request::Forwarded { .. });
         // A node, a user without rights, one with all keys, an operator, an anonymous caller, an administrator.
         let expected = match request.operation() {
             _ if is_forwarded => "------",
@@ -248,7 +236,7 @@ fn attaching_renewing_and_revoking_need_all_keys_of_the_lease() {
         command(Command::Transaction(nested(put, &[false, true]))),
         command(Command::Transaction(nested(update, &[]))),
         command(Command::Revoke { lease }),
-        ExtensionRequest::Lease(LeaseQuery::Renew { leases: vec![lease, lease] }).into(),
+        Request::Lease(LeaseQuery::Renew { leases: vec![lease, lease] }),
     ] {
         assert_eq!(rights.check(&request), Ok(vec![(lease, Right::Write)]), "{request:?}");
     }

@@ -72,12 +72,6 @@ impl SecretArguments {
         let password = Secret::read(if file.as_os_str() == "-" { Path::new("/dev/stdin") } else { &file })?;
         check_password(password.expose())
             .map_err(|problem| usage(problem).advise("without --password-file, a secret is generated"))?;
-        if password.normalised() != password {
-            warn(
-                "SASLprep changes characters of this password, so clients and nodes of earlier releases will not \
-                 log in with it: upgrade them, or choose a password in ASCII",
-            );
-        }
         Ok(NewSecret::Chosen(password))
     }
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use indicatif::ProgressBar;
 use quorumkv_client::access::AccessTable;
-use quorumkv_client::{Client, ErrorCode, Export, ExportPage, SnapshotError};
+use quorumkv_client::{Client, Export, ExportPage, SnapshotError};
 use quorumkv_records::backup::{AccessTotals, Encoder, Header, Settings, Summary};
 use serde::Serialize;
 
@@ -246,15 +246,7 @@ impl Backup<'_> {
             match export.next().await.transpose() {
                 Ok(page) => return Ok(page),
                 Err(SnapshotError::Read(error)) if error.is_transient() && retries.wait_for_next().await => {}
-                Err(SnapshotError::Read(error)) => {
-                    let is_old = error.code() == Some(ErrorCode::UnsupportedVersion);
-                    let failure = Failure::from(error);
-                    return Err(CopyError::Lost(if is_old {
-                        failure.advise("upgrade a node: earlier releases do not support snapshots")
-                    } else {
-                        failure
-                    }));
-                }
+                Err(SnapshotError::Read(error)) => return Err(CopyError::Lost(error.into())),
                 Err(error @ SnapshotError::Gone(_)) => {
                     let failure = Failure::new(Code::Other, error.to_string());
                     return Err(CopyError::Lost(failure.advise(

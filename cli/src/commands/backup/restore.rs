@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_client::{Client, Consistency, RequestError, ScanOptions, SnapshotError, Version};
+use quorumkv_client::{Client, Consistency, ScanOptions, SnapshotError, Version};
 use quorumkv_records::backup::Header;
 use quorumkv_records::error::MAX_VALUE_BYTES;
 use serde::Serialize;
@@ -150,8 +150,7 @@ async fn check_target(client: &Client, version: Version, timeout: Duration) -> R
                 "`kvd restore FILE --to DIR` makes a new cluster that keeps the versions; --merge accepts new ones",
             ))
         }
-        // Earlier releases have no history.
-        Ok(_) | Err(RequestError::Unsupported { .. }) => Ok(()),
+        Ok(_) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

@@ -83,8 +83,7 @@ pub(crate) enum BenchCommand {
     /// Measure transactions, watches and leases, of kvd or of etcd
     #[command(
         after_help = "Examples:\n  kvctl bench api txn --count 256\n  kvctl bench api fan-out --etcd 127.0.0.1:2379\n\n\
-        Use it only on a test cluster. It leaves keys under bench/ and leases of one hour. Transactions and leases enable\n\
-        protocol version 4, after which the cluster cannot return to an older release."
+        Use it only on a test cluster. It leaves keys under bench/ and leases of one hour."
     )]
     Api(ApiArguments),
     /// Measure etcd's gRPC API, on kvd or on etcd

@@ -15,7 +15,7 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The last second that RFC 3339 can express.
 const MAX_UNIX_SECONDS: u64 = 253_402_300_799;
 
-/// The answers of the nodes that have modes. Earlier releases have none.
+/// The answers of the nodes.
 pub(super) struct Security(Vec<(Endpoint, SecurityStatus)>);
 
 /// The member `security` of a node.

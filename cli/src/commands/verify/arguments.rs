@@ -50,11 +50,11 @@ pub(crate) struct VerifyArguments {
 /// The workloads of a run
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum WorkloadChoice {
-    /// Full if the cluster has enabled protocol version 4 or is run by `kvd dev`; otherwise basic
+    /// Full if the cluster answers a request for its settings; otherwise basic
     Auto,
     /// Only get, put, delete and compare-and-set
     Basic,
-    /// Everything. This enables protocol version 4, after which the cluster cannot return to an older release
+    /// Also transactions, watches, leases and a lock
     Full,
 }
 

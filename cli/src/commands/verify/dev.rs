@@ -102,11 +102,6 @@ impl DevCluster {
     }
 }
 
-/// Whether this user runs the cluster with `kvd dev` on this machine.
-pub(super) fn is_dev_cluster(endpoints: &[Endpoint]) -> bool {
-    process_file_of(endpoints).is_some()
-}
-
 fn process_file_of(endpoints: &[Endpoint]) -> Option<(PathBuf, ProcessFile)> {
     let has = |content: &ProcessFile, endpoint: &Endpoint| {
         content.nodes.iter().any(|node| node.endpoint == endpoint.as_str())

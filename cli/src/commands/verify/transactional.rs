@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use quorumkv_checker::transactional::{self, Anomaly, Coverage, History, Tolerance};
-use quorumkv_client::{Client, Op, RequestError, Txn};
+use quorumkv_client::Client;
 use quorumkv_workload::{Settings, Workload};
 use serde::Serialize;
 
 use super::arguments::{VerifyArguments, WorkloadChoice};
-use super::dev;
 use crate::exit::Failure;
 use crate::options::ClientOptions;
 
@@ -42,8 +41,7 @@ pub(super) struct Summary {
 }
 
 impl Transactional {
-    /// Starts the workload if the arguments and the cluster permit it. Unless the user has asked for it, it does
-    /// not enable protocol version 4, because that rules out a rollback to an older release.
+    /// Starts the workload if the arguments and the cluster permit it.
     pub(super) async fn start(
         options: &ClientOptions,
         arguments: &VerifyArguments,
@@ -55,13 +53,8 @@ impl Transactional {
             WorkloadChoice::Auto => false,
             WorkloadChoice::Full => true,
         };
-        let may_enable = is_required || dev::is_dev_cluster(&options.endpoints);
-        let has_history = match prepare(client, prefix, may_enable).await {
-            Ok(Some(has_history)) => has_history,
-            Ok(None) => {
-                let why = "they would enable protocol version 4, which rules out a rollback (--workload full does that)";
-                return Ok(Self::Skipped(why.to_owned()));
-            }
+        let has_history = match client.history_status().await {
+            Ok(status) => status.settings.history.is_some(),
             Err(error) if is_required => {
                 return Err(Failure::from(error).context("cannot run --workload full"));
             }
@@ -96,19 +89,6 @@ impl Transactional {
             Err(incomplete) => (Summary::undecided(incomplete.to_string()), None),
         }
     }
-}
-
-/// Returns whether the cluster keeps history; `None` if it has not enabled protocol version 4 and must not.
-async fn prepare(client: &Client, prefix: &str, may_enable: bool) -> Result<Option<bool>, RequestError> {
-    let settings = client.history_status().await?.settings;
-    if settings.protocol == 0 {
-        if !may_enable {
-            return Ok(None);
-        }
-        // It changes no key, and is refused if a member runs an older release.
-        client.txn(Txn::new().then([Op::delete(prefix)])).await?;
-    }
-    Ok(Some(settings.history.is_some()))
 }
 
 impl Summary {

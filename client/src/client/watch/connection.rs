@@ -1,15 +1,10 @@
 //! A connection that has been turned into a watch stream.
 
 use bytes::BytesMut;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{
-    AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse,
-};
 use quorumkv_protocol::frame::{self, FrameDecoder, LARGE_FRAME_LIMIT};
-use quorumkv_protocol::hello::TRANSACTIONS;
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchRequest, WatchResponse};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{Rejection, Request, RequestEnvelope, Response, ResponseEnvelope, Version};
 use quorumkv_secure::ReadHalf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,23 +36,18 @@ impl WatchConnection {
     /// Connects, and opens the stream. The caller limits the time.
     pub(super) async fn open(endpoint: &Endpoint, context: &Context) -> Result<Self, ReadError> {
         let failed = |failure| unreachable(endpoint, failure);
-        let OpenConnection { stream, inbox, version, .. } =
+        let OpenConnection { stream, inbox, .. } =
             handshake::open(endpoint, context).await.map_err(failed)?;
-        if version < TRANSACTIONS {
-            return Err(failed(ConnectionFailure::Version(version)));
-        }
         let (reader, writer) = transport::split(stream);
         let mut connection = Self { reader, writer, inbox, outbox: BytesMut::new() };
-        let body = ExtensionRequest::OpenWatchStream.into();
+        let body = Request::OpenWatchStream;
         frame::encode(
-            &AnyRequestEnvelope { correlation: 1, timeout_ms: u32::MAX, body },
+            &RequestEnvelope { correlation: 1, timeout_ms: u32::MAX, body },
             &mut connection.outbox,
         );
-        match connection.receive::<AnyResponseEnvelope>().await.map_err(failed)?.body {
-            AnyResponse::Extension(ExtensionResponse::WatchStreamOpened) => Ok(connection),
-            AnyResponse::Base(Response::Failed(failure)) => {
-                Err(ReadError::Refused(Refusal::new(endpoint.clone(), failure)))
-            }
+        match connection.receive::<ResponseEnvelope>().await.map_err(failed)?.body {
+            Response::WatchStreamOpened => Ok(connection),
+            Response::Failed(failure) => Err(ReadError::Refused(Refusal::new(endpoint.clone(), failure))),
             _ => Err(ReadError::UnexpectedAnswer(endpoint.clone())),
         }
     }

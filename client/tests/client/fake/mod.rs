@@ -6,16 +6,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorumkv_client::{Client, ClientBuilder};
-use quorumkv_protocol::client::{
-    Failure, Got, Request, RequestEnvelope, Response, ResponseEnvelope, Versioned, WriteRequest, Written,
-};
-use quorumkv_protocol::entry::Outcome;
-use quorumkv_protocol::extension::{
-    AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest,
-};
+use quorumkv_protocol::client::{Failure, Got, Versioned, WriteOutcome, WriteRequest, Written};
 use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
-use quorumkv_protocol::hello::{Hello, HelloReply, Limits, TRANSACTIONS, Welcome};
-use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
+use quorumkv_protocol::hello::{Hello, HelloReply, Limits, VERSIONS, Welcome};
+use quorumkv_protocol::{
+    ClusterId, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Notify;
@@ -37,8 +33,8 @@ pub(crate) enum Action {
 
 type Script = Box<dyn FnMut(&RequestEnvelope) -> Action + Send>;
 
-/// Answers an extension, or closes the connection with `None`.
-type ExtensionScript = Box<dyn FnMut(ExtensionRequest) -> Option<AnyResponse> + Send>;
+/// Answers any request but a probe, or closes the connection with `None`.
+type Responder = Box<dyn FnMut(Request) -> Option<Response> + Send>;
 
 /// A node that answers by a script until it is dropped.
 pub(crate) struct FakeNode {
@@ -50,7 +46,7 @@ pub(crate) struct FakeNode {
 struct NodeState {
     hello: Mutex<Option<HelloReply>>,
     script: Mutex<Script>,
-    extensions: Mutex<ExtensionScript>,
+    responder: Mutex<Option<Responder>>,
     seen: Mutex<Vec<RequestEnvelope>>,
     hellos: Mutex<Vec<Hello>>,
     open: AtomicUsize,
@@ -63,16 +59,10 @@ impl FakeNode {
         Self::start_with(Some(HelloReply::Welcome(welcome())), script).await
     }
 
-    /// A node with transactions that answers extensions by `script`.
-    pub(crate) async fn extended(
-        script: impl FnMut(ExtensionRequest) -> Option<AnyResponse> + Send + 'static,
-    ) -> Self {
-        let node = Self::start_with(
-            Some(HelloReply::Welcome(Welcome { version: TRANSACTIONS, ..welcome() })),
-            alone,
-        )
-        .await;
-        *node.shared.extensions.lock().unwrap() = Box::new(script);
+    /// A node that answers probes itself, and all else by `script`.
+    pub(crate) async fn responding(script: impl FnMut(Request) -> Option<Response> + Send + 'static) -> Self {
+        let node = Self::start(alone).await;
+        *node.shared.responder.lock().unwrap() = Some(Box::new(script));
         node
     }
 
@@ -86,7 +76,7 @@ impl FakeNode {
         let shared = Arc::new(NodeState {
             hello: Mutex::new(hello),
             script: Mutex::new(Box::new(script)),
-            extensions: Mutex::new(Box::new(|request| panic!("{request:?} is not in this protocol version"))),
+            responder: Mutex::default(),
             seen: Mutex::default(),
             hellos: Mutex::default(),
             open: AtomicUsize::new(0),
@@ -96,9 +86,9 @@ impl FakeNode {
         Self { address, shared, task }
     }
 
-    /// Closes the connection of each later extension. Unlike a drop, this keeps the port from other tests.
-    pub(crate) fn stop_answering_extensions(&self) {
-        *self.shared.extensions.lock().unwrap() = Box::new(|_| None);
+    /// Closes the connection of each later request. Unlike a drop, this keeps the port from other tests.
+    pub(crate) fn stop_responding(&self) {
+        *self.shared.responder.lock().unwrap() = Some(Box::new(|_| None));
     }
 
     /// All requests so far, without probes and other status requests.
@@ -175,7 +165,7 @@ async fn serve(mut stream: TcpStream, node: &NodeState) {
         stream.write_all(&out).await.unwrap();
     }
     while let Some(body) = next_frame(&mut stream, &mut inbox).await {
-        let action = react(node, frame::decode(&body).unwrap());
+        let action = react(node, &frame::decode(&body).unwrap());
         node.changed.notify_waiters();
         let mut out = BytesMut::new();
         let action = match action {
@@ -201,24 +191,14 @@ async fn serve(mut stream: TcpStream, node: &NodeState) {
     }
 }
 
-fn react(
-    node: &NodeState,
-    AnyRequestEnvelope { correlation, timeout_ms, body }: AnyRequestEnvelope,
-) -> Action {
-    match body {
-        AnyRequest::Base(body) => {
-            let envelope = RequestEnvelope { correlation, timeout_ms, body };
-            node.seen.lock().unwrap().push(envelope.clone());
-            (node.script.lock().unwrap())(&envelope)
-        }
-        AnyRequest::Extension(request) => {
-            (node.extensions.lock().unwrap())(request).map_or(Action::Close, |body| {
-                let mut out = BytesMut::new();
-                frame::encode(&AnyResponseEnvelope { correlation, body }, &mut out);
-                Action::Raw(out.to_vec())
-            })
-        }
+fn react(node: &NodeState, envelope: &RequestEnvelope) -> Action {
+    if let Some(responder) =
+        node.responder.lock().unwrap().as_mut().filter(|_| envelope.body != Request::Status)
+    {
+        return responder(envelope.body.clone()).map_or(Action::Close, |response| answer(envelope, response));
     }
+    node.seen.lock().unwrap().push(envelope.clone());
+    (node.script.lock().unwrap())(envelope)
 }
 
 async fn next_frame(stream: &mut TcpStream, inbox: &mut BytesMut) -> Option<bytes::Bytes> {
@@ -236,7 +216,7 @@ async fn next_frame(stream: &mut TcpStream, inbox: &mut BytesMut) -> Option<byte
 /// The default Welcome.
 pub(crate) fn welcome() -> Welcome {
     Welcome {
-        version: 1,
+        version: VERSIONS.highest,
         cluster: Some(CLUSTER),
         node: NodeId::new(1),
         committed: Version::new(100),
@@ -262,7 +242,7 @@ pub(crate) fn silence() -> Action {
 /// A write that was applied at `version`; another node led if one is named.
 pub(crate) fn written(version: u64, leader: Option<&str>) -> Response {
     let leader = leader.map(str::to_owned);
-    Response::Written(Written { outcome: Outcome::Applied, version: Version::new(version), leader })
+    Response::Written(Written { outcome: WriteOutcome::Applied, version: Version::new(version), leader })
 }
 
 /// A key with a value.
@@ -317,7 +297,7 @@ pub(crate) fn status(committed: u64) -> Response {
         zookeeper: "connected".to_owned(),
         ready: true,
         remarks: String::new(),
-        software: "0.1.0".to_owned(),
+        software: "0.3.0".to_owned(),
         uptime_s: 1,
         members: Vec::new(),
     }))

@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Extension;
 use maud::{Markup, html};
+use quorumkv_protocol::Request;
 use quorumkv_protocol::access::Requirement;
-use quorumkv_protocol::client::{NodeRole, NodeStatus, Request};
+use quorumkv_protocol::client::{NodeRole, NodeStatus};
 use quorumkv_web::format::{counted, duration, grouped, moment, size};
 use quorumkv_web::query::Link;
 use quorumkv_web::widgets::stat;

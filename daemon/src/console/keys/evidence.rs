@@ -6,13 +6,10 @@ use axum::Extension;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::client::{
-    Consistency, Evidence, Failure, Got, Request, Response, Rule, Versioned, Witness,
-};
-use quorumkv_protocol::extension::AnyResponse;
+use quorumkv_protocol::client::{Consistency, Evidence, Failure, Got, Rule, Versioned, Witness};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::range::Span;
-use quorumkv_protocol::{EntryId, NodeId};
+use quorumkv_protocol::{EntryId, NodeId, Request, Response};
 use quorumkv_web::format::{counted, duration, grouped};
 use quorumkv_web::frame::Live;
 use quorumkv_web::value::line;
@@ -34,9 +31,7 @@ pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>
     Span::Key(key.clone()).validate()?;
     let request = Request::Get { key: key.clone(), consistency: Consistency::Quorum, evidence: true };
     let (answer, evidence) = match client.call(request).await {
-        Ok(AnyResponse::Base(Response::Got(Got { value, evidence: Some(evidence), .. }))) => {
-            (Ok(value), evidence)
-        }
+        Ok(Response::Got(Got { value, evidence: Some(evidence), .. })) => (Ok(value), evidence),
         Ok(_) => return Err(unexpected()),
         Err(Failure { message, evidence: Some(evidence), .. }) => (Err(message), evidence),
         Err(failure) => return Err(failure.into()),

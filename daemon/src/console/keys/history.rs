@@ -3,10 +3,9 @@
 use axum::Extension;
 use maud::{Markup, html};
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::history::HistoryRequest;
 use quorumkv_protocol::watch::{Event, EventKind};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{Rejection, Request, Response, Version};
 use quorumkv_web::format::{grouped, size};
 use quorumkv_web::frame::Live;
 use quorumkv_web::widgets::pager;
@@ -24,13 +23,13 @@ pub(in crate::console) async fn page(Extension(client): Extension<ConsoleClient>
     let (key, before) = (client.parameter("key"), client.query.number("before").map(Version::new));
     let request = HistoryRequest { key: key.clone(), before, limit: PAGE_CHANGES + 1 };
     let page = |content: &Markup| key_page("/history", &key, &html! {}, content).live(Live::Poll(3_000));
-    let history = match client.call(ExtensionRequest::History(request)).await? {
-        AnyResponse::Extension(ExtensionResponse::History(history)) => history,
-        AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::HistoryOff, .. }) => {
+    let history = match client.call(Request::History(request)).await? {
+        Response::History(history) => history,
+        Response::Rejected { reason: Rejection::HistoryOff, .. } => {
             let advice = html! { p.empty { "History is off. " code { "kvctl history on" } " keeps changes from then on." } };
             return Ok(page(&advice));
         }
-        AnyResponse::Extension(ExtensionResponse::Rejected { reason, .. }) => return Err(reason.into()),
+        Response::Rejected { reason, .. } => return Err(reason.into()),
         _ => return Err(unexpected()),
     };
     let events = &history.events;

@@ -1,13 +1,12 @@
 //! Decides whether a response is right. Pure: each error is a sentence that says what is wrong.
 
-use quorumkv_protocol::client::{Evidence, Got, Members, Versioned, Written};
-use quorumkv_protocol::entry::Outcome;
+use quorumkv_protocol::client::{Evidence, Got, Members, Versioned, WriteOutcome, Written};
 use quorumkv_protocol::watch::{Event, EventKind};
 use quorumkv_protocol::{NodeId, Version};
 
 /// A put is applied, at a version after that of the last put.
 pub(super) fn applied(written: &Written, last: Option<&Versioned>) -> Result<(), String> {
-    if written.outcome != Outcome::Applied {
+    if written.outcome != WriteOutcome::Applied {
         return Err(format!("the put has the outcome {:?}", written.outcome));
     }
     match last {
@@ -117,9 +116,9 @@ mod tests {
     #[test]
     fn a_put_must_be_applied_after_the_last_one() {
         let written = |outcome, version| Written { outcome, version: Version::new(version), leader: None };
-        assert_eq!(applied(&written(Outcome::Applied, 3), Some(&put(2, "a"))), Ok(()));
-        assert!(applied(&written(Outcome::Applied, 2), Some(&put(2, "a"))).is_err());
-        assert!(applied(&written(Outcome::NotFound, 3), None).is_err());
+        assert_eq!(applied(&written(WriteOutcome::Applied, 3), Some(&put(2, "a"))), Ok(()));
+        assert!(applied(&written(WriteOutcome::Applied, 2), Some(&put(2, "a"))).is_err());
+        assert!(applied(&written(WriteOutcome::NotFound, 3), None).is_err());
     }
 
     #[test]

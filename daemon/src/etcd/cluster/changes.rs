@@ -5,10 +5,8 @@ use std::time::{Duration, Instant};
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_etcd::store::MemberChange;
 use quorumkv_protocol::access::Actor;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::AnyResponse;
 use quorumkv_protocol::membership::{Change, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal};
-use quorumkv_protocol::{Certainty, NodeId, Version};
+use quorumkv_protocol::{Certainty, NodeId, Response, Version};
 use tokio::time::{timeout, timeout_at};
 
 use super::{NodeCluster, is_listed_as_learner};
@@ -84,9 +82,9 @@ impl NodeCluster {
         loop {
             let operation = LeaderOperation::Change { request: request.clone(), dry_run: false };
             let (status, is_retriable) =
-                match self.store.leader().exchange(operation, actor.clone(), deadline).await {
-                    Ok(AnyResponse::Base(Response::Written(written))) => return Ok(written.version),
-                    Ok(AnyResponse::Base(Response::Refused(refusal))) => match refusal {
+                match self.store.leader().send(operation, actor.clone(), deadline).await {
+                    Ok(Response::Written(written)) => return Ok(written.version),
+                    Ok(Response::Refused(refusal)) => match refusal {
                         Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => {
                             (Status::TIMED_OUT, true)
                         }

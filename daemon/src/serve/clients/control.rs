@@ -2,10 +2,8 @@
 
 use std::time::UNIX_EPOCH;
 
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{SecurityMode, SecurityStatus};
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::ExtensionResponse;
+use quorumkv_protocol::{ErrorCode, Response};
 use quorumkv_secure::Mode;
 use quorumkv_server::logging;
 
@@ -21,7 +19,7 @@ impl ClientConnection {
     pub(super) async fn control(&self, operation: NodeOperation, reply: ReplyTo, events: &mut Vec<Event>) {
         match operation {
             NodeOperation::Status => reply.send(Response::Status(Box::new(self.clients.node.status()))),
-            NodeOperation::Security => reply.send(ExtensionResponse::Security(self.security_status())),
+            NodeOperation::Security => reply.send(Response::Security(self.security_status())),
             NodeOperation::Whoami => self.whoami(reply, events).await,
             NodeOperation::Stop { at_once } => {
                 self.stop(at_once, reply.audited(Audit::Change("stop".to_owned())));
@@ -42,7 +40,7 @@ impl ClientConnection {
             }
         }
         match self.session.whoami() {
-            Ok(whoami) => reply.send(ExtensionResponse::Whoami(whoami)),
+            Ok(whoami) => reply.send(Response::Whoami(whoami)),
             Err(failure) => reply.send(Response::Failed(failure)),
         }
     }

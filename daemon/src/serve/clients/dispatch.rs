@@ -2,11 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::Actor;
-use quorumkv_protocol::client::{Consistency, Failure, Response};
-use quorumkv_protocol::extension::{AnyRequest, ExtensionResponse};
-use quorumkv_protocol::request::Needs;
+use quorumkv_protocol::client::{Consistency, Failure, Needs};
+use quorumkv_protocol::{ErrorCode, Request, Response};
 
 use super::{CUT_OFF, ClientConnection};
 use crate::metrics::{Kind, requests_in};
@@ -20,7 +18,7 @@ impl ClientConnection {
     /// Requests for the owner are added to `events`.
     pub(super) async fn handle(
         &self,
-        request: AnyRequest,
+        request: Request,
         forwarded: Option<Actor>,
         now: Instant,
         timeout: Duration,
@@ -45,7 +43,7 @@ impl ClientConnection {
         };
         let actor = forwarded.unwrap_or(actor);
         let needs = request.needs();
-        let operation = match Operation::decode(request, self.version) {
+        let operation = match Operation::decode(request) {
             Ok(operation) => operation,
             Err(failure) => return reply.send(Response::Failed(failure)),
         };
@@ -71,7 +69,7 @@ impl ClientConnection {
             Operation::Read(read) => self.query(read, now, read_deadline, reply, events).await,
             Operation::CommitTimes(versions) => {
                 let times = self.clients.times.of(&self.clients.node, &versions);
-                reply.send(ExtensionResponse::CommitTimes(times));
+                reply.send(Response::CommitTimes(times));
             }
             Operation::Node(operation) => Box::pin(self.control(operation, reply, events)).await,
         }

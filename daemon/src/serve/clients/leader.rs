@@ -1,13 +1,12 @@
 //! Validates the requests that only the leader serves, and sends them there.
 
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::block::Block;
-use quorumkv_protocol::client::{Failure, Response, Write};
+use quorumkv_protocol::client::{Failure, Write};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::entry::is_key;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionResponse};
 use quorumkv_protocol::hello::Limits;
 use quorumkv_protocol::membership::Refusal;
+use quorumkv_protocol::{ErrorCode, Response};
 
 use super::ClientConnection;
 use crate::node::replies::{Audit, failure, failure_of};
@@ -38,27 +37,27 @@ impl ClientConnection {
     }
 
     /// The response to an operation that no leader would accept from this connection.
-    fn rejection(&self, operation: &LeaderOperation) -> Option<AnyResponse> {
+    fn rejection(&self, operation: &LeaderOperation) -> Option<Response> {
         Some(match operation {
             LeaderOperation::Command(request) => match &request.command {
                 Command::Write(write) => {
-                    let limits = self.clients.limits(self.forwarded, self.version);
-                    failure(ErrorCode::TooLarge, check_size(write, limits).err()?).into()
+                    let limits = self.clients.limits(self.forwarded);
+                    failure(ErrorCode::TooLarge, check_size(write, limits).err()?)
                 }
                 Command::LargeTransaction { .. } if !self.forwarded => {
-                    failure(ErrorCode::Malformed, "only a node can send a large transaction").into()
+                    failure(ErrorCode::Malformed, "only a node can send a large transaction")
                 }
-                command => ExtensionResponse::from(command.validate().err()?).into(),
+                command => Response::from(command.validate().err()?),
             },
             LeaderOperation::Block(requests) if self.forwarded && Block::is_valid(requests) => return None,
             LeaderOperation::Block(_) => {
-                failure(ErrorCode::Malformed, "only a node can send a block, of small transactions").into()
+                failure(ErrorCode::Malformed, "only a node can send a block, of small transactions")
             }
-            LeaderOperation::Lease(query) => ExtensionResponse::from(query.validate().err()?).into(),
+            LeaderOperation::Lease(query) => Response::from(query.validate().err()?),
             LeaderOperation::Change { request, .. }
                 if !unstarted::is_well_formed(&request.change, self.forwarded) =>
             {
-                Response::Refused(Refusal::Unsound).into()
+                Response::Refused(Refusal::Unsound)
             }
             LeaderOperation::Change { .. } | LeaderOperation::Members => return None,
         })

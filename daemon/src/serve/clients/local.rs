@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::extension::{AnyRequest, AnyResponse};
+use quorumkv_protocol::{ErrorCode, Request, Response};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout_at;
 
@@ -30,13 +29,12 @@ impl Clients {
             session,
             forwarded: false,
             is_node: false,
-            version: u16::MAX,
         })
     }
 }
 
 impl LocalClient {
-    pub(crate) async fn call(&self, request: AnyRequest, timeout: Duration) -> AnyResponse {
+    pub(crate) async fn call(&self, request: Request, timeout: Duration) -> Response {
         let (client, now) = (&self.0, Instant::now());
         #[expect(clippy::disallowed_methods, reason = "it holds one response")]
         let (responses, mut queue) = unbounded_channel();
@@ -51,9 +49,7 @@ impl LocalClient {
         };
         match timeout_at((now + timeout + GRACE).into(), Box::pin(answered)).await {
             Ok(Some(Queued { response, .. })) => response.body,
-            Ok(None) | Err(_) => {
-                failure(ErrorCode::OutcomeUnknown, "this node has not answered in time").into()
-            }
+            Ok(None) | Err(_) => failure(ErrorCode::OutcomeUnknown, "this node has not answered in time"),
         }
     }
 }

@@ -14,11 +14,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorumkv_links::budget::{Budget, Charge};
 use quorumkv_links::frames::{self, COALESCED_MESSAGES, ConnectionError, Reader, Writer};
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyRequest, AnyRequestEnvelope, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
-use quorumkv_protocol::hello::{LARGE_ENTRIES, Limits};
-use quorumkv_protocol::{ErrorCode, Limit};
+use quorumkv_protocol::hello::Limits;
+use quorumkv_protocol::{ErrorCode, Limit, Request, RequestEnvelope, Response};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_util::sync::CancellationToken;
 
@@ -68,8 +66,6 @@ struct ClientConnection {
     forwarded: bool,
     /// Whether the client counts as a node that speaks for itself, on a port where nodes have no login.
     is_node: bool,
-    /// The negotiated protocol version.
-    version: u16,
 }
 
 /// The client has turned its connection into a watch stream.
@@ -93,9 +89,9 @@ impl Clients {
     }
 
     /// The limits of a connection. A node that forwards has applied its own.
-    pub(super) fn limits(&self, forwarded: bool, version: u16) -> Limits {
+    pub(super) fn limits(&self, forwarded: bool) -> Limits {
         let usual = Limits::DEFAULT;
-        if forwarded && version >= LARGE_ENTRIES {
+        if forwarded {
             let value = u32::try_from(Limit::LargeValueBytes.value()).expect("it fits a frame");
             Limits { value, frame: LARGE_FRAME_LIMIT, ..usual }
         } else {
@@ -113,18 +109,12 @@ impl Clients {
         stop: &CancellationToken,
     ) -> Result<(), ConnectionError> {
         let Remote { origin, principal, forwarded, is_node, version } = remote;
-        reader.set_limit(self.limits(forwarded, version).frame, Some(self.memory.clone()));
+        reader.set_limit(self.limits(forwarded).frame, Some(self.memory.clone()));
         #[expect(clippy::disallowed_methods, reason = "it holds no more than may be in flight")]
         let (responses, queue) = unbounded_channel();
         let mut session = Session::new(&self.node, principal, origin.peer);
-        let client = ClientConnection {
-            clients: self.clone(),
-            origin,
-            session: session.clone(),
-            forwarded,
-            is_node,
-            version,
-        };
+        let client =
+            ClientConnection { clients: self.clone(), origin, session: session.clone(), forwarded, is_node };
         let connection = Connection::new(self.memory.clone(), session.clone());
         let keepalive = Keepalive::new(Arc::clone(&connection), version);
         let WatchStreamOpened = {
@@ -204,7 +194,7 @@ impl ClientConnection {
             let (request, actor) = self.split_actor(envelope.body);
             let received = Received { at: Instant::now(), kind: Kind::of(&request) };
             let reply = ReplyTo::new(responses.clone(), envelope.correlation, received, slot, charge);
-            if std::mem::take(&mut is_first) && self.opens_watch_stream(&request) {
+            if std::mem::take(&mut is_first) && matches!(request, Request::OpenWatchStream) {
                 self.clients.node.metrics.request(&request);
                 let permitted = self.permit_on_port(&request).and_then(|()| self.session.permit(&request));
                 match (permitted, self.clients.hub.refusal()) {
@@ -215,7 +205,7 @@ impl ClientConnection {
                         reply.fail(ErrorCode::NotReady, format!("{reason}: try another node"));
                     }
                     (Ok(()), None) => {
-                        reply.send(ExtensionResponse::WatchStreamOpened);
+                        reply.send(Response::WatchStreamOpened);
                         return Ok(WatchStreamOpened);
                     }
                 }
@@ -227,11 +217,6 @@ impl ClientConnection {
         }
     }
 
-    fn opens_watch_stream(&self, request: &AnyRequest) -> bool {
-        matches!(request, AnyRequest::Extension(ExtensionRequest::OpenWatchStream))
-            && request.since() <= self.version
-    }
-
     /// Receives the next request, and a slot for it. Before this waits for a slot or for the socket, it hands
     /// the earlier requests to the owner, because their responses may free the slot.
     async fn next(
@@ -239,7 +224,7 @@ impl ClientConnection {
         reader: &mut Reader,
         connection: &Arc<Connection>,
         events: &mut Vec<Event>,
-    ) -> (RequestSlot, Result<(AnyRequestEnvelope, Option<Charge>), ConnectionError>) {
+    ) -> (RequestSlot, Result<(RequestEnvelope, Option<Charge>), ConnectionError>) {
         if events.len() < MAX_REQUESTS_PER_EVENT
             && let Some(slot) = connection.slot_now()
             && let Some(received) = frames::receive_ready(reader)

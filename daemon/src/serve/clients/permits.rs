@@ -2,12 +2,10 @@
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{AccessChange, Actor, Rights};
-use quorumkv_protocol::client::{Failure, Request};
+use quorumkv_protocol::client::{Failure, Needs};
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::extension::{AnyRequest, ExtensionRequest};
 use quorumkv_protocol::membership::{Change, ChangeRequest};
-use quorumkv_protocol::request::Needs;
-use quorumkv_protocol::{ErrorCode, Version};
+use quorumkv_protocol::{ErrorCode, Request, Version};
 use quorumkv_secure::Mode;
 
 use super::ClientConnection;
@@ -18,19 +16,14 @@ const NO_SUCH_USER: &str = "no user has this name: ask an administrator to add i
 
 impl ClientConnection {
     /// Takes the actor out of a forwarded request. On any other connection, such a request stays whole, and is refused.
-    pub(super) fn split_actor(&self, request: AnyRequest) -> (AnyRequest, Option<Actor>) {
-        let is_forwarded =
-            request.since() <= self.version && mutant!(ClientMaySendAs => true, else self.forwarded);
+    pub(super) fn split_actor(&self, request: Request) -> (Request, Option<Actor>) {
+        let is_forwarded = mutant!(ClientMaySendAs => true, else self.forwarded);
         let (request, actor) = match request {
-            AnyRequest::Extension(ExtensionRequest::Forwarded { actor, request }) if is_forwarded => {
-                (request.into(), Some(actor))
-            }
-            AnyRequest::Extension(ExtensionRequest::As { user, request }) if is_forwarded => {
-                (request.into(), Some(user.into()))
-            }
-            AnyRequest::Extension(ExtensionRequest::Block(mut block)) if self.forwarded => {
+            Request::Forwarded { actor, request } if is_forwarded => (request.into(), Some(actor)),
+            Request::As { user, request } if is_forwarded => (request.into(), Some(user.into())),
+            Request::Block(mut block) if self.forwarded => {
                 let actor = block.user.take().map(Actor::from);
-                (ExtensionRequest::Block(block).into(), actor)
+                (Request::Block(block), actor)
             }
             request => (request, None),
         };
@@ -38,9 +31,9 @@ impl ClientConnection {
     }
 
     /// Checks a request, as far as this node has to. Returns the actor that the leader judges.
-    pub(super) fn authorize(&self, request: &AnyRequest) -> Result<Actor, Failure> {
+    pub(super) fn authorize(&self, request: &Request) -> Result<Actor, Failure> {
         if self.forwarded && (request.needs() == Needs::Leader || is_probe(request)) {
-            // Before protocol version 6, a forwarder names no actor for a request that it has checked itself.
+            // A forwarder of 0.3.0 names no actor for a request that it has checked itself.
             return self.permit_forwarded(request).map(|()| Actor::Node);
         }
         if self.is_node && is_self_repair(request) {
@@ -64,7 +57,7 @@ impl ClientConnection {
     }
 
     /// Under etcd's command line, clients have a port of their own, whose rules they must not evade here.
-    pub(super) fn permit_on_port(&self, request: &AnyRequest) -> Result<(), Failure> {
+    pub(super) fn permit_on_port(&self, request: &Request) -> Result<(), Failure> {
         if self.clients.node.security.policy().is_none() {
             return Ok(());
         }
@@ -74,7 +67,7 @@ impl ClientConnection {
     /// Checks a refused request again with the latest rights, so that a grant takes effect at once at any node.
     pub(super) async fn reauthorize(
         &self,
-        request: &AnyRequest,
+        request: &Request,
         refusal: Failure,
         events: &mut Vec<Event>,
     ) -> Result<Actor, Failure> {
@@ -87,7 +80,7 @@ impl ClientConnection {
     }
 
     /// Whether an anonymous request would reach other nodes although this one cannot know if a login is required.
-    fn depends_on_unknown_mode(&self, request: &AnyRequest) -> bool {
+    fn depends_on_unknown_mode(&self, request: &Request) -> bool {
         self.clients.node.users.may_miss_auth_enabled()
             && matches!(self.session.principal(), Principal::Anonymous)
             && request.needs() != Needs::Nobody
@@ -117,14 +110,14 @@ impl ClientConnection {
     /// The node that a client has reached has applied its own `--login` and `--admins`, and a proven one is
     /// believed. Any other gets what an anonymous client gets without logins: the user that it names can only
     /// narrow that.
-    fn permit_forwarded(&self, request: &AnyRequest) -> Result<(), Failure> {
+    fn permit_forwarded(&self, request: &Request) -> Result<(), Failure> {
         let is_proven = mutant!(UnprovenForwarderBelieved => true, else matches!(self.session.principal(), Principal::Node));
         if is_proven || self.clients.node.settings.trusts_forwarders {
             return Ok(());
         }
         let rights = Rights::anonymous();
         match request {
-            AnyRequest::Extension(ExtensionRequest::Block(block)) => {
+            Request::Block(block) => {
                 block.requests.iter().try_for_each(|request| rights.check(&request.command).map(drop))
             }
             request => rights.check(request).map(drop),
@@ -134,29 +127,23 @@ impl ClientConnection {
 }
 
 /// Whether the leader checks the rights for this request, since it evaluates it against uncommitted entries.
-const fn is_evaluated_by_leader(request: &AnyRequest) -> bool {
-    matches!(
-        request,
-        AnyRequest::Base(Request::Write(_))
-            | AnyRequest::Extension(ExtensionRequest::Command(_) | ExtensionRequest::Lease(_))
-    )
+const fn is_evaluated_by_leader(request: &Request) -> bool {
+    matches!(request, Request::Write(_) | Request::Command(_) | Request::Lease(_))
 }
 
 /// Whether a node needs this request to watch the others, to replace its lost self, or to report its new address.
-const fn is_self_repair(request: &AnyRequest) -> bool {
+const fn is_self_repair(request: &Request) -> bool {
     matches!(
         request,
-        AnyRequest::Base(
-            Request::Status
-                | Request::Members
-                | Request::Change { request: ChangeRequest { change: Change::Replace { .. }, .. }, .. }
-        )
+        Request::Status
+            | Request::Members
+            | Request::Change { request: ChangeRequest { change: Change::Replace { .. }, .. }, .. }
     )
 }
 
 /// Whether the request is a forwarder's check that the leader is alive.
-const fn is_probe(request: &AnyRequest) -> bool {
-    matches!(request, AnyRequest::Base(Request::Status))
+const fn is_probe(request: &Request) -> bool {
+    matches!(request, Request::Status)
 }
 
 /// Describes a change of the members for the audit log.

@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvd_state::Need;
-use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::access::{Requirement, Right};
-use quorumkv_protocol::client::{Consistency, Got, Response, Versioned};
-use quorumkv_protocol::extension::ExtensionResponse;
+use quorumkv_protocol::client::{Consistency, Got, Versioned};
+use quorumkv_protocol::{ErrorCode, Response};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
@@ -46,7 +45,7 @@ impl ClientConnection {
         });
     }
 
-    /// Serves a read of protocol version 4. A few keys of a state that is fresh enough are read at once, as for a
+    /// Serves a query, a range or a read of the history. A few keys of a state that is fresh enough are read at once, as for a
     /// local get.
     pub(super) async fn query(
         &self,
@@ -58,7 +57,7 @@ impl ClientConnection {
     ) {
         let node = &self.clients.node;
         if let Err(reason) = read.validate() {
-            reply.send(ExtensionResponse::from(reason));
+            reply.send(Response::from(reason));
         } else if read.is_immediate(node) {
             self.send_events(events).await;
             read.answer(node, deadline, reply);
@@ -119,7 +118,7 @@ async fn yield_after_read(started: Instant) {
 
 #[cfg(test)]
 mod tests {
-    use quorumkv_protocol::extension::AnyResponse;
+    use quorumkv_protocol::Response;
     use tokio::sync::oneshot;
 
     use super::*;
@@ -127,7 +126,7 @@ mod tests {
     use crate::node::{Principal, Projection, for_tests};
 
     /// The responses to a get, a scan and a query that the node has already accepted.
-    async fn responses(node: &Arc<Node>) -> [AnyResponse; 3] {
+    async fn responses(node: &Arc<Node>) -> [Response; 3] {
         let [(get, got), (scan, scanned), (query, queried)] = [(); 3].map(|()| oneshot::channel());
         let session = Session::new(node, Principal::Anonymous, ([127, 0, 0, 1], 1).into());
         get_local(node, &session, &Bytes::from("key"), ReplyTo::Task(get));
@@ -143,11 +142,11 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let node = for_tests::node(directory.path());
         for response in responses(&node).await {
-            assert!(!matches!(response, AnyResponse::Base(Response::Failed(_))), "{response:?}");
+            assert!(!matches!(response, Response::Failed(_)), "{response:?}");
         }
         node.availability.set_repaired(node.state().database() + 1);
         for response in responses(&node).await {
-            assert_eq!(response, failure(ErrorCode::NotReady, DAMAGED_STATE).into());
+            assert_eq!(response, failure(ErrorCode::NotReady, DAMAGED_STATE));
         }
     }
 }

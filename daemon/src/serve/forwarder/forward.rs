@@ -4,18 +4,17 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumkv_protocol::client::{Failure, Response, Written};
+use quorumkv_protocol::client::{Failure, Written};
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, ExtensionResponse};
-use quorumkv_protocol::hello::LARGE_ENTRIES;
-use quorumkv_protocol::{ErrorCode, Rejection};
+use quorumkv_protocol::history::LARGE_ENTRIES;
+use quorumkv_protocol::{ErrorCode, Rejection, RequestEnvelope, Response};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::node::replies::{failure, not_upgraded};
 use crate::node::{Arrival, Event, LeaderCall, LeaderOperation, Node};
 use crate::serve::Replay;
-use crate::serve::operation::{encode, required_protocol};
+use crate::serve::operation::encode;
 
 /// Timeouts are sent this long before the client's deadline, so that the client still receives them.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(5);
@@ -65,16 +64,16 @@ impl Forward {
 
     /// Whether a leader with this protocol version can decode the request.
     pub(super) fn is_supported_by(&self, protocol: u16) -> bool {
-        protocol >= required_protocol(&self.call.operation, &self.call.actor)
+        self.call.operation.command().is_none_or(|command| command.protocol() <= protocol)
     }
 
     /// The message for one more attempt, which begins `now`, at a leader with this protocol version.
-    pub(super) fn attempt(&mut self, correlation: u64, protocol: u16, now: Instant) -> AnyRequestEnvelope {
+    pub(super) fn attempt(&mut self, correlation: u64, protocol: u16, now: Instant) -> RequestEnvelope {
         self.sent += u32::from(!matches!(self.call.operation, LeaderOperation::Lease(_)));
         let left = self.call.deadline.saturating_duration_since(now).saturating_sub(RESPONSE_MARGIN);
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
         let body = encode(self.call.operation.clone(), self.call.actor.clone(), protocol);
-        AnyRequestEnvelope { correlation, timeout_ms, body }
+        RequestEnvelope { correlation, timeout_ms, body }
     }
 
     /// The request for this node's own replica, which has become the leader.
@@ -84,21 +83,19 @@ impl Forward {
     }
 
     /// Passes on the response of the leader at this address.
-    pub(super) fn answer(self, mut response: AnyResponse, leader: &str, node: &Arc<Node>) {
+    pub(super) fn answer(self, mut response: Response, leader: &str, node: &Arc<Node>) {
         if self.sent > 1 {
             mark_uncertain(&mut response);
         }
-        if let AnyResponse::Base(
-            Response::Written(Written { leader: hint, .. }) | Response::Failed(Failure { leader: hint, .. }),
-        )
-        | AnyResponse::Extension(ExtensionResponse::Executed(CommandResult { leader: hint, .. })) =
-            &mut response
+        if let Response::Written(Written { leader: hint, .. })
+        | Response::Failed(Failure { leader: hint, .. })
+        | Response::Executed(CommandResult { leader: hint, .. }) = &mut response
         {
             *hint = Some(leader.to_owned());
         }
         match (response, self.call.operation) {
             (
-                AnyResponse::Extension(ExtensionResponse::Executed(result)),
+                Response::Executed(result),
                 LeaderOperation::Command(CommandRequest {
                     command: Command::Transaction(transaction), ..
                 }),
@@ -111,7 +108,7 @@ impl Forward {
 
     /// Rejects a request that the leader at this address does not support.
     pub(super) fn reject(self, leader: &str) {
-        let mut response = not_upgraded(&[leader.to_owned()]).into();
+        let mut response = not_upgraded(&[leader.to_owned()]);
         if self.sent > 0 {
             mark_uncertain(&mut response);
         }
@@ -171,7 +168,7 @@ impl Forward {
 
 /// Corrects the response to a request that another leader may have received before. A response that was not logged
 /// describes only the last attempt, but the client sent the request once, and would conclude that it had no effect.
-pub(crate) fn mark_uncertain(response: &mut AnyResponse) {
+pub(crate) fn mark_uncertain(response: &mut Response) {
     let of_several = |last: &dyn Display| {
         format!("the request was sent to more than one leader, and the last one answered: {last}")
     };
@@ -183,16 +180,16 @@ pub(crate) fn mark_uncertain(response: &mut AnyResponse) {
         }
     };
     match response {
-        AnyResponse::Base(Response::Failed(failure)) => mark(failure),
-        AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+        Response::Failed(failure) => mark(failure),
+        Response::Block(result) => {
             result.failures.iter_mut().for_each(|(_, failure)| mark(failure));
         }
-        AnyResponse::Base(Response::Refused(refusal)) => {
-            *response = failure(ErrorCode::OutcomeUnknown, of_several(refusal)).into();
+        Response::Refused(refusal) => {
+            *response = failure(ErrorCode::OutcomeUnknown, of_several(refusal));
         }
         // All other rejections of a valid command are in the log, where a retry finds its first result.
-        AnyResponse::Extension(ExtensionResponse::Rejected { reason: Rejection::NotUpgraded, message }) => {
-            *response = failure(ErrorCode::OutcomeUnknown, of_several(message)).into();
+        Response::Rejected { reason: Rejection::NotUpgraded, message } => {
+            *response = failure(ErrorCode::OutcomeUnknown, of_several(message));
         }
         _ => {}
     }
@@ -206,7 +203,7 @@ mod tests {
     use super::*;
     use crate::node::replies::failure_of;
 
-    fn marked(response: impl Into<AnyResponse>) -> AnyResponse {
+    fn marked(response: Response) -> Response {
         let mut response = response.into();
         mark_uncertain(&mut response);
         response
@@ -217,10 +214,10 @@ mod tests {
         for unlogged in
             [marked(not_upgraded(&["old:1".to_owned()])), marked(failure(ErrorCode::DiskFull, "full"))]
         {
-            let AnyResponse::Base(Response::Failed(failure)) = unlogged else { panic!("{unlogged:?}") };
+            let Response::Failed(failure) = unlogged else { panic!("{unlogged:?}") };
             assert_eq!(failure.code.certainty(), Certainty::Unknown);
         }
-        let logged = ExtensionResponse::from(Rejection::LeaseExists(LeaseId::new(1)));
+        let logged = Response::from(Rejection::LeaseExists(LeaseId::new(1)));
         assert_eq!(marked(logged.clone()), logged.into());
         let too_large = failure(ErrorCode::TooLarge, "a key has at most");
         assert_eq!(marked(too_large.clone()), too_large.into());
@@ -229,10 +226,8 @@ mod tests {
     #[test]
     fn no_failure_in_a_repeated_block_says_that_nothing_changed() {
         let failures = vec![(3, failure_of(ErrorCode::DiskFull, "full"))];
-        let response = marked(ExtensionResponse::Block(BlockResult { failures }));
-        let AnyResponse::Extension(ExtensionResponse::Block(result)) = response else {
-            panic!("{response:?}")
-        };
+        let response = marked(Response::Block(BlockResult { failures }));
+        let Response::Block(result) = response else { panic!("{response:?}") };
         assert_eq!(result.failures[0].1.code, ErrorCode::OutcomeUnknown);
     }
 }

@@ -17,11 +17,10 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorumkv_links::frames::{self, ConnectionError, Reader, Writer};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Failure, Request, Response};
-use quorumkv_protocol::extension::{AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope};
+use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Limits, Role};
+use quorumkv_protocol::{ErrorCode, Request, RequestEnvelope, Response, ResponseEnvelope};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
@@ -154,8 +153,7 @@ impl Pending {
     /// one has to be retried.
     async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
         let started = *self.lost.get_or_insert_with(Instant::now);
-        let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id })
-            .in_all_versions();
+        let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id });
         let dialer = self.node.dialer.clone();
         let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
@@ -236,8 +234,8 @@ impl Pending {
                     if self.should_probe()? {
                         self.probed = true;
                         let timeout_ms = u32::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-                        let body = Request::Status.into();
-                        let probe = AnyRequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body };
+                        let body = Request::Status;
+                        let probe = RequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body };
                         if !self.write([probe].into(), &mut link).await? {
                             return Ok(());
                         }
@@ -305,7 +303,7 @@ impl Pending {
     /// pass meanwhile too, also those of new requests.
     async fn write(
         &mut self,
-        envelopes: Vec<AnyRequestEnvelope>,
+        envelopes: Vec<RequestEnvelope>,
         link: &mut Link<'_>,
     ) -> Result<bool, ConnectionError> {
         let sending = frames::send_all_to_peer(&mut link.writer, envelopes, &mut link.buffer);
@@ -327,8 +325,8 @@ impl Pending {
 
     /// Hands a response to its client. Fails if the response shows that this is not the leader (any more).
     /// The requests that it refused are sent to the next one.
-    fn answer(&mut self, response: AnyResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
-        if let AnyResponse::Base(Response::Failed(Failure { code, message, .. })) = &response.body
+    fn answer(&mut self, response: ResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
+        if let Response::Failed(Failure { code, message, .. }) = &response.body
             && matches!(code, ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::NotReady)
         {
             return Err(ConnectionError::Refused(message.clone()));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::hello::{BLOCKS, HelloReply, Welcome};
+use quorumkv_protocol::hello::{HelloReply, VERSIONS, Welcome};
 use quorumkv_protocol::{ClientId, Epoch, NodeId, RequestId, Version};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -23,7 +23,7 @@ const PATIENT: Duration = Duration::from_hours(1);
 /// A forwarder whose write is blocked: the leader has read only the first of its puts.
 struct Blocked {
     forwarder: Forwarder,
-    responses: Vec<oneshot::Receiver<AnyResponse>>,
+    responses: Vec<oneshot::Receiver<Response>>,
     /// The leader's side of the connection. The leader accepts no second one.
     reader: Reader,
     writer: Writer,
@@ -49,9 +49,10 @@ impl Blocked {
         reader.set_limit(PEER_FRAME_LIMIT, None);
         frames::receive::<Hello>(&mut reader).await.expect("a handshake");
         let (node, limits) = (NodeId::new(2), Limits::DEFAULT);
-        let welcome = Welcome { version: BLOCKS, cluster: None, node, committed: Version::ZERO, limits };
+        let welcome =
+            Welcome { version: VERSIONS.lowest, cluster: None, node, committed: Version::ZERO, limits };
         frames::send(&mut writer, &HelloReply::Welcome(welcome)).await.expect("it is sent");
-        let first: AnyRequestEnvelope = frames::receive(&mut reader).await.expect("a request");
+        let first: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
         Self {
             forwarder,
             responses,
@@ -65,12 +66,12 @@ impl Blocked {
     }
 
     /// Reads the other puts, and returns the request after them. Fails if the forwarder has given up the connection.
-    async fn drain(&mut self) -> AnyRequestEnvelope {
+    async fn drain(&mut self) -> RequestEnvelope {
         let last = put(&self.forwarder, Bytes::new(), PATIENT);
         self.responses.push(last);
         let mut requests = 1;
         loop {
-            let request: AnyRequestEnvelope = frames::receive(&mut self.reader).await.expect("a request");
+            let request: RequestEnvelope = frames::receive(&mut self.reader).await.expect("a request");
             requests += usize::from(request.correlation != PROBE_CORRELATION);
             if requests > PUTS {
                 return request;
@@ -79,7 +80,7 @@ impl Blocked {
     }
 }
 
-fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Receiver<AnyResponse> {
+fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Receiver<Response> {
     let request = CommandRequest {
         request: RequestId { client: ClientId::new(1), sequence: 1 },
         floor: 1,
@@ -97,9 +98,9 @@ fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Recei
     response
 }
 
-async fn code(response: oneshot::Receiver<AnyResponse>) -> ErrorCode {
+async fn code(response: oneshot::Receiver<Response>) -> ErrorCode {
     match response.await {
-        Ok(AnyResponse::Base(Response::Failed(failure))) => failure.code,
+        Ok(Response::Failed(failure)) => failure.code,
         other => panic!("not a failure: {other:?}"),
     }
 }
@@ -109,7 +110,7 @@ async fn code(response: oneshot::Receiver<AnyResponse>) -> ErrorCode {
 async fn responses_are_read_while_a_write_blocks() {
     let mut blocked = Blocked::start().await;
     let body = failure(ErrorCode::Overloaded, "later").into();
-    let response = AnyResponseEnvelope { correlation: blocked.first, body };
+    let response = ResponseEnvelope { correlation: blocked.first, body };
     frames::send(&mut blocked.writer, &response).await.expect("it is sent");
     assert_eq!(code(blocked.responses.remove(0)).await, ErrorCode::Overloaded);
     assert_eq!(blocked.drain().await.correlation, blocked.first + PUTS as u64);

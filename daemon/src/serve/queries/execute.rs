@@ -7,14 +7,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use kvd_machine::{KeyView, ResponseBudget, query, read_range};
 use kvd_state::View;
-use quorumkv_protocol::client::MAX_SCAN_ITEMS;
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse, KeyItem, KeyPage};
+use quorumkv_protocol::client::{KeyItem, KeyPage, MAX_SCAN_ITEMS};
 use quorumkv_protocol::history::HistoryStatus;
 use quorumkv_protocol::lease::{LeaseKeysRequest, LeasePhase};
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{Projection, RangePage, RangeRequest, RangeResult, ReadPoint};
 use quorumkv_protocol::transaction::{Path, TransactionResult};
-use quorumkv_protocol::{Rejection, Version};
+use quorumkv_protocol::{Rejection, Request, Response, Version};
 
 use super::export::{access, export};
 use super::interrupt::Interruptible;
@@ -29,10 +28,10 @@ impl Read {
         deadline: Instant,
         reply: &ReplyTo,
         database: &mut u64,
-    ) -> Result<ExtensionResponse, ReadFailure> {
+    ) -> Result<Response, ReadFailure> {
         if let Some((key, projection)) = self.single_key() {
             let result = get(node, key, projection)?;
-            return self.permit(reply, None).map(|()| ExtensionResponse::Queried(result));
+            return self.permit(reply, None).map(|()| Response::Queried(result));
         }
         let view = &match self.point() {
             ReadPoint::Snapshot(number) => Arc::unwrap_or_clone(
@@ -47,20 +46,18 @@ impl Read {
             (Interruptible { view, node, deadline, reply }, view.version(), view.settings());
         Ok(match self {
             Self::Query { transaction, .. } => {
-                ExtensionResponse::Queried(query(transaction, &keys, at, settings.history.is_some())?)
+                Response::Queried(query(transaction, &keys, at, settings.history.is_some())?)
             }
-            Self::Range(request) => ExtensionResponse::Range(range(&keys, request)?),
-            Self::LeaseKeys(request) => ExtensionResponse::Keys(lease_keys(view, request)?),
-            Self::History(request) => ExtensionResponse::History(view.history(request)?),
-            Self::Export(request) => ExtensionResponse::Exported(export(node, view, request, reply.user())?),
+            Self::Range(request) => Response::Range(range(&keys, request)?),
+            Self::LeaseKeys(request) => Response::Keys(lease_keys(view, request)?),
+            Self::History(request) => Response::History(view.history(request)?),
+            Self::Export(request) => Response::Exported(export(node, view, request, reply.user())?),
             Self::Access { keeps_snapshot } => {
-                ExtensionResponse::Access(access(node, view, *keeps_snapshot, reply.user())?)
+                Response::Access(access(node, view, *keeps_snapshot, reply.user())?)
             }
-            Self::HistoryStatus => ExtensionResponse::HistoryStatus(HistoryStatus {
-                settings,
-                at,
-                bytes: node.state().history_bytes(),
-            }),
+            Self::HistoryStatus => {
+                Response::HistoryStatus(HistoryStatus { settings, at, bytes: node.state().history_bytes() })
+            }
         })
     }
 
@@ -76,19 +73,15 @@ impl Read {
         permitted.map_err(|failure| ReadFailure::Denied(Box::new(failure)))
     }
 
-    fn request(&self) -> ExtensionRequest {
+    fn request(&self) -> Request {
         match self {
-            Self::Query { transaction, at } => {
-                ExtensionRequest::Query { transaction: transaction.clone(), at: *at }
-            }
-            Self::Range(request) => ExtensionRequest::Range(request.clone()),
-            Self::LeaseKeys(request) => ExtensionRequest::LeaseKeys(request.clone()),
-            Self::History(request) => ExtensionRequest::History(request.clone()),
-            Self::HistoryStatus => ExtensionRequest::HistoryStatus,
-            Self::Export(request) => ExtensionRequest::Export(request.clone()),
-            Self::Access { keeps_snapshot } => {
-                ExtensionRequest::ReadAccess { keeps_snapshot: *keeps_snapshot }
-            }
+            Self::Query { transaction, at } => Request::Query { transaction: transaction.clone(), at: *at },
+            Self::Range(request) => Request::Range(request.clone()),
+            Self::LeaseKeys(request) => Request::LeaseKeys(request.clone()),
+            Self::History(request) => Request::History(request.clone()),
+            Self::HistoryStatus => Request::HistoryStatus,
+            Self::Export(request) => Request::Export(request.clone()),
+            Self::Access { keeps_snapshot } => Request::ReadAccess { keeps_snapshot: *keeps_snapshot },
         }
     }
 }

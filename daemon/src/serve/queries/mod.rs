@@ -1,4 +1,4 @@
-//! Serves the reads of protocol version 4 from this node's state: queries, ranges, history, the keys of leases,
+//! Serves reads from this node's state: queries, ranges, history, the keys of leases,
 //! and the gets of committed transactions (docs/design/transactions.md#reads).
 //!
 //! A read first waits until the state is fresh enough. It then reads one view: in its task if it names a few single
@@ -15,14 +15,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use kvd_machine::EvaluationError;
 use kvd_state::ReadError;
-use quorumkv_protocol::client::{Failure, Response};
+use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::export::ExportRequest;
-use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::history::HistoryRequest;
 use quorumkv_protocol::lease::LeaseKeysRequest;
 use quorumkv_protocol::range::{Projection, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Step, Transaction};
-use quorumkv_protocol::{ErrorCode, Rejection};
+use quorumkv_protocol::{ErrorCode, Rejection, Response};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
@@ -128,7 +127,7 @@ impl Read {
             // Damage may have been found in the state after the read was accepted.
             _ if node.availability.is_damaged(database) => reply.fail(ErrorCode::NotReady, DAMAGED_STATE),
             Ok(response) => reply.send(response),
-            Err(ReadFailure::Rejected(reason)) => reply.send(ExtensionResponse::from(reason)),
+            Err(ReadFailure::Rejected(reason)) => reply.send(Response::from(reason)),
             Err(ReadFailure::Unreadable(error)) => reply.send(unreadable(node, &error, database)),
             Err(ReadFailure::SnapshotGone) => reply.send(Response::SnapshotGone),
             Err(ReadFailure::TooManySnapshots) => reply.fail(ErrorCode::Overloaded, TOO_MANY_SNAPSHOTS),

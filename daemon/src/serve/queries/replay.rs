@@ -9,8 +9,8 @@ use std::time::Instant;
 use kvd_machine::replay_gets;
 use kvd_state::View;
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::Response;
 use quorumkv_protocol::command::{Command, CommandResult};
-use quorumkv_protocol::extension::ExtensionResponse;
 use quorumkv_protocol::transaction::{Path, Step, Transaction};
 
 use super::interrupt::Interruptible;
@@ -92,11 +92,7 @@ impl Replay {
         let keys = Interruptible { view: before, node, deadline: self.deadline, reply: &reply };
         match replay_gets(&self.transaction, result.path, result.version, &keys) {
             Ok(reads) if !node.availability.is_damaged(before.database()) && self.is_permitted(&reply) => {
-                return reply.send(ExtensionResponse::Executed(CommandResult {
-                    reads,
-                    reads_lost: false,
-                    ..result
-                }));
+                return reply.send(Response::Executed(CommandResult { reads, reads_lost: false, ..result }));
             }
             Err(ReadFailure::Unreadable(error)) => drop(unreadable(node, &error, before.database())),
             Ok(_) | Err(_) => {}
@@ -107,5 +103,5 @@ impl Replay {
 
 fn lose_reads(node: &Node, result: CommandResult, reply: ReplyTo) {
     node.metrics.reads_lost();
-    reply.send(ExtensionResponse::Executed(CommandResult { reads_lost: true, ..result }));
+    reply.send(Response::Executed(CommandResult { reads_lost: true, ..result }));
 }

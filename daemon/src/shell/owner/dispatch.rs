@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use quorumkv_links::PeerEvent;
-use quorumkv_protocol::client::{Failure, NodeRole, Response};
+use quorumkv_protocol::client::{Failure, NodeRole};
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::{ErrorCode, NodeId, Version};
+use quorumkv_protocol::{ErrorCode, NodeId, Response, Version};
 use quorumkv_replica::{Input, Proposal, Reply, Token};
 use slotmap::{DefaultKey, Key};
 

@@ -14,8 +14,7 @@ use std::time::{Duration, Instant};
 
 use kvd_machine::Keyed;
 use quorumkv_links::Links;
-use quorumkv_protocol::hello::LARGE_ENTRIES;
-use quorumkv_protocol::history::ClusterSettings;
+use quorumkv_protocol::history::{ClusterSettings, LARGE_ENTRIES};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
 use quorumkv_replica::{Input, Intake, Replica, Timestamp};

@@ -1,7 +1,7 @@
 //! Clients that run transactions, watches, leases and a fenced lock against a cluster, and record a history for
 //! [`quorumkv_checker::transactional`]. `kvctl verify` and the chaos test share them.
 //!
-//! The workload changes no setting of the cluster, but its first write enables protocol version 4. It writes
+//! The workload changes no setting of the cluster. It writes
 //! only below its prefix, and leaves those keys to the caller. Its leases expire within seconds. However short
 //! or slow a run is, it attempts a transaction, a read, a lease and a lock, and with history a read at an old version.
 //!

@@ -23,11 +23,6 @@ pub trait Accounts: Send + Sync {
     /// The state is unavailable.
     fn table(&self) -> Result<Arc<AccessTable>, Status>;
 
-    /// Whether all members can read a stored password that has a bcrypt hash.
-    fn keeps_bcrypt(&self) -> bool {
-        true
-    }
-
     /// Whether all members verify JSON web tokens. During an upgrade, simple tokens take their place.
     fn has_jwt_everywhere(&self) -> bool {
         true

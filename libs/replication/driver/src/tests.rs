@@ -2,8 +2,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_protocol::client::NodeRole;
-use quorumkv_protocol::entry::{Body, Entry, EvaluatedWrite as Write, Reconfiguration};
+use quorumkv_protocol::entry::{Body, Entry, Reconfiguration};
 use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::mutation::Mutation as Write;
 use quorumkv_protocol::peer::{
     AppendReply, HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition,
     VoteReply,

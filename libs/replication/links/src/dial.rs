@@ -1,6 +1,6 @@
 //! The connecting side of the handshake.
 
-use quorumkv_protocol::hello::{Hello, HelloReply, Welcome};
+use quorumkv_protocol::hello::{Hello, HelloReply, Welcome, with_advice};
 use quorumkv_protocol::login::Credentials;
 use quorumkv_secure::{Security, Stream};
 use tokio::time::timeout;
@@ -66,6 +66,9 @@ pub async fn greet(stream: Stream, hello: &Hello, frame_limit: u32) -> Result<Op
             reader.set_limit(frame_limit, None);
             Ok((reader, writer, welcome))
         }
-        HelloReply::Refused { message, .. } => Err(ConnectionError::Refused(message)),
+        HelloReply::Refused { code, message } => Err(ConnectionError::Refused(with_advice(code, message))),
+        HelloReply::Challenge(_) | HelloReply::Signature(_) => {
+            Err(ConnectionError::Refused("it answers a login that was not begun".to_owned()))
+        }
     }
 }

@@ -7,9 +7,8 @@ use std::{fmt, io};
 use bytes::{Buf, Bytes, BytesMut};
 use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::frame::{
-    self, FrameDecoder, FrameError, HEADER_LENGTH, HELLO_FRAME_LIMIT, LARGE_FRAME_LIMIT, PEER_FRAME_LIMIT,
+    self, FrameDecoder, FrameError, HEADER_LENGTH, HELLO_FRAME_LIMIT, PEER_FRAME_LIMIT,
 };
-use quorumkv_protocol::hello::LARGE_ENTRIES;
 use quorumkv_secure::{ReadHalf, Stream};
 use quorumkv_server::listener::set_silence_timeout;
 use serde::Serialize;
@@ -229,11 +228,6 @@ impl Reader {
             }
         }
     }
-}
-
-/// The largest body that a member sends in this protocol version.
-pub(crate) const fn peer_frame_limit(protocol: u16) -> u32 {
-    if protocol >= LARGE_ENTRIES { LARGE_FRAME_LIMIT } else { PEER_FRAME_LIMIT }
 }
 
 /// Splits a new connection. At first, it only accepts a Hello.

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::hello::{Hello, HelloReply, Role, negotiate};
-use quorumkv_protocol::login::{AnyHelloReply, Credentials, LoginProof, LoginReply, ScramMessage};
+use quorumkv_protocol::hello::{Hello, HelloReply, Role};
+use quorumkv_protocol::login::{Credentials, LoginProof, ScramMessage};
 use quorumkv_secure::scram::Binding;
 use quorumkv_secure::{AcceptError, Caller, PLAIN_REFUSED, Security, Stream, alpn};
 use tokio::net::TcpStream;
@@ -98,12 +98,6 @@ impl Greeting {
         if self.is_plain_refused { Err(Denial::NotPermitted(PLAIN_REFUSED.to_owned())) } else { Ok(()) }
     }
 
-    /// The negotiated version of the protocol.
-    #[must_use]
-    pub fn version(&self) -> u16 {
-        negotiate(&self.hello, None).unwrap_or_default()
-    }
-
     /// The credentials in the `Hello`.
     pub fn credentials(&self) -> Result<Option<Credentials>, Denial> {
         self.hello.decode_credentials().map_err(|error| {
@@ -125,18 +119,18 @@ impl Greeting {
 
     /// Sends the challenge of a login, and receives the proof.
     pub async fn challenge(&mut self, challenge: String) -> Result<ScramMessage, ConnectionError> {
-        self.reply(LoginReply::Challenge(ScramMessage(challenge))).await?;
+        self.reply(HelloReply::Challenge(ScramMessage(challenge))).await?;
         let proof = timeout(PROOF_TIMEOUT, frames::receive::<LoginProof>(&mut self.reader)).await;
         Ok(proof.map_err(|_| ConnectionError::Stalled)??.0)
     }
 
     /// Sends the signature that ends a successful login.
     pub async fn sign(&mut self, signature: String) -> Result<(), ConnectionError> {
-        self.reply(LoginReply::Signature(ScramMessage(signature))).await
+        self.reply(HelloReply::Signature(ScramMessage(signature))).await
     }
 
-    async fn reply(&mut self, reply: LoginReply) -> Result<(), ConnectionError> {
-        Ok(frames::send(&mut self.writer, &AnyHelloReply::Extension(reply)).await?)
+    async fn reply(&mut self, reply: HelloReply) -> Result<(), ConnectionError> {
+        Ok(frames::send(&mut self.writer, &reply).await?)
     }
 }
 

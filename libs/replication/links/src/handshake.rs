@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use quorumkv_protocol::entry::Payload;
+use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::hello::{HelloError, HelloReply, Limits, Role, Welcome, negotiate};
 use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
 use quorumkv_secure::{ConnectionGuard, Event, Record, Security};
@@ -305,7 +306,7 @@ impl Handshake {
                 .refuse(ErrorCode::Overloaded, "too many connections from other nodes")
                 .await);
         };
-        let limit = frames::peer_frame_limit(handshake.version);
+        let limit = LARGE_FRAME_LIMIT;
         let (mut reader, writer) = handshake.accept().await?;
         reader.set_limit(limit, None);
         stopping

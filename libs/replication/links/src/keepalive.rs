@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use tokio::sync::{mpsc, watch};
@@ -169,7 +170,8 @@ async fn send_keepalives(
     mut requests: mpsc::Receiver<()>,
 ) -> Result<(), ConnectionError> {
     let (mut reader, mut writer, _) = dialer.connect(&address, &hello, PEER_FRAME_LIMIT).await?;
-    let keepalive: PeerEnvelope =
+    // The message carries no entry, so it has the same bytes for any payload.
+    let keepalive: PeerEnvelope<Mutation> =
         PeerEnvelope { correlation: 0, body: PeerMessage::Doubt { epoch: Epoch::ZERO } };
     loop {
         tokio::select! {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorumkv_protocol::entry::Payload;
+use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Member;
@@ -141,14 +142,14 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
 
 /// Keeps the link to `member` open forever. Notifies the owner when it opens and when it breaks.
 async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterId, member: Member) {
-    let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me }).in_all_versions();
+    let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me });
     let (events, traffic) = (&peers.events, peers.routes.traffic.with(member.node));
     let mut pause = MIN_BACKOFF;
     let mut reported = None;
     loop {
         match peers.address_book.reach(&member, |member| open(&peers.dialer, &hello, member)).await {
             Ok(((mut reader, writer, protocol), member)) => {
-                reader.set_limit(frames::peer_frame_limit(protocol), None);
+                reader.set_limit(LARGE_FRAME_LIMIT, None);
                 reader.notify(report_liveness(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
                 (pause, reported) = (MIN_BACKOFF, None);

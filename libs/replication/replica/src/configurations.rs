@@ -69,6 +69,7 @@ impl Configurations {
 #[cfg(test)]
 mod tests {
     use quorumkv_protocol::entry::{Body, Reconfiguration};
+    use quorumkv_protocol::mutation::Entry;
     use quorumkv_protocol::{EntryId, Epoch, NodeId};
 
     use super::*;

@@ -274,6 +274,8 @@ pub struct Settings {
     pub negligible_history_bytes: u64,
     /// The protocol version that a leader enables as soon as every member has offered it; zero for none.
     pub protocol: u16,
+    /// The lowest protocol version that a link accepts. No member can hold up an entry of this version.
+    pub lowest_protocol: u16,
 }
 
 impl Default for Settings {
@@ -306,6 +308,7 @@ impl Default for Settings {
             compaction_check: Duration::from_secs(1),
             negligible_history_bytes: 16 << 20,
             protocol: 0,
+            lowest_protocol: 0,
         }
     }
 }

@@ -30,7 +30,7 @@ const MICROSECONDS_PER_BYTE: u64 = 16;
 /// That time doubles with each repetition in a row, up to this many times.
 const MAX_DOUBLINGS: u32 = 3;
 
-/// Receivers of earlier protocol versions drop the chunks that arrive while they store one.
+/// Receivers of 0.3.0 drop the chunks that arrive while they store one.
 const KEEPS_EARLY_CHUNKS: u16 = 6;
 
 /// A transfer without any progress for this long is forgotten.

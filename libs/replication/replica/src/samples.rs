@@ -4,7 +4,7 @@
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe, PeerMessage, ReadSample, ReadSampleReply, Standing};
-use quorumkv_protocol::{EntryId, Limit, NodeId, Version};
+use quorumkv_protocol::{EntryId, NodeId, Version};
 
 use crate::core::Core;
 use crate::effects::Damage;
@@ -99,10 +99,9 @@ impl<M: Machine> Core<M> {
         let answer = |probe: &KeyProbe| {
             Ok(match self.machine.probe_answer(probe, durable, &self.log)? {
                 KeyAnswer::Present { id, checksum, value: Some(value) } => {
-                    let is_readable = Limit::ValueBytes.check(value.len()).is_ok() || !self.is_outdated(to);
                     // A value that would make the answer too long is left out; the reader asks again about
                     // that key alone.
-                    let is_wanted = is_readable && probe.held != Some(id) && value_bytes < MAX_REPLY_BYTES;
+                    let is_wanted = probe.held != Some(id) && value_bytes < MAX_REPLY_BYTES;
                     value_bytes += if is_wanted { value.len() } else { 0 };
                     KeyAnswer::Present { id, checksum, value: is_wanted.then_some(value) }
                 }

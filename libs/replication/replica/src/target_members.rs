@@ -132,34 +132,6 @@ impl TargetMembers {
     }
 }
 
-// The keeper released this type as `ensemble::Wanted`, with these methods.
-#[doc(hidden)]
-impl TargetMembers {
-    #[deprecated(note = "use `TargetMembers { servers, is_exact }`")]
-    #[must_use]
-    pub fn new(servers: impl Into<BTreeMap<u8, String>>, is_exact: bool) -> Self {
-        Self { servers: servers.into(), is_exact }
-    }
-
-    #[deprecated(note = "use `is_catching_up`")]
-    #[must_use]
-    pub fn are_catching_up(&self, members: &Configuration) -> bool {
-        self.is_catching_up(members)
-    }
-
-    #[deprecated(note = "use `is_reached_except`")]
-    #[must_use]
-    pub fn is_reached_but_for(&self, members: &Configuration, last: Option<NodeId>) -> bool {
-        self.is_reached_except(members, last)
-    }
-
-    #[deprecated(note = "use `change_for`")]
-    #[must_use]
-    pub fn found(&self, members: &Configuration, server: u8, node: NodeId) -> Option<Change> {
-        self.change_for(members, server, node)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use quorumkv_protocol::membership::Replacement;

@@ -27,7 +27,7 @@ impl<M: Machine> Core<M> {
     /// The members that keep a leader from logging its first entry of this protocol version: they are older, or
     /// were never reached. Learners count, and so do members whose removal is not committed.
     pub(crate) fn members_below(&self, protocol: u16) -> Vec<NodeId> {
-        if protocol == 0 || protocol <= self.machine.protocol() {
+        if protocol <= self.machine.protocol().max(self.settings.lowest_protocol) {
             return Vec::new();
         }
         let members = self.configurations.committed().members().chain(self.configuration().members());

@@ -5,14 +5,11 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
 use quorumkv_protocol::client::{
-    Consistency, DamageFound, DamagedPart, Evidence, Failure, GaveUp, Got, Item, MemberStatus, Members,
-    NodeRole, NodeStatus, Request, RequestEnvelope, Response, ResponseEnvelope, Rule, Scanned, SnapshotPage,
+    Consistency, CountCursor, CountStep, DamageFound, DamagedPart, Evidence, Failure, GaveUp, Got, Item,
+    KeyItem, KeyPage, MemberStatus, Members, NodeRole, NodeStatus, Rule, Scanned, SnapshotPage,
     SnapshotProgress, Takeover, Versioned, Witness, Write, WriteRequest, Written,
 };
-use quorumkv_protocol::extension::{
-    AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, CountCursor, CountStep,
-    ExtensionRequest, ExtensionResponse, KeyItem, KeyPage,
-};
+use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 
 use super::{
     bytes, change_request, cluster, entry_id, epoch, error_code, member, node, number, outcome, refusal,
@@ -240,26 +237,17 @@ fn cursor() -> impl Strategy<Value = Option<CountCursor>> {
 }
 
 /// Any request of any version.
-pub(crate) fn any_request_envelope() -> impl Strategy<Value = AnyRequestEnvelope> {
+pub(crate) fn any_request_envelope() -> impl Strategy<Value = RequestEnvelope> {
     let extension = prop_oneof![
         (bytes(), option::of(bytes()), any::<u32>(), consistency()).prop_map(
-            |(prefix, after, limit, consistency)| ExtensionRequest::ScanKeys {
-                prefix,
-                after,
-                limit,
-                consistency
-            }
+            |(prefix, after, limit, consistency)| Request::ScanKeys { prefix, after, limit, consistency }
         ),
         (bytes(), cursor(), any::<u32>(), consistency()).prop_map(|(prefix, cursor, limit, consistency)| {
-            ExtensionRequest::Count { prefix, cursor, limit, consistency }
+            Request::Count { prefix, cursor, limit, consistency }
         }),
     ];
-    let body = prop_oneof![
-        request().prop_map(AnyRequest::Base),
-        extension.prop_map(AnyRequest::Extension),
-        version4::request().prop_map(AnyRequest::Extension)
-    ];
-    (number(), any::<u32>(), body).prop_map(|(correlation, timeout_ms, body)| AnyRequestEnvelope {
+    let body = prop_oneof![request(), extension, version4::request()];
+    (number(), any::<u32>(), body).prop_map(|(correlation, timeout_ms, body)| RequestEnvelope {
         correlation,
         timeout_ms,
         body,
@@ -267,19 +255,18 @@ pub(crate) fn any_request_envelope() -> impl Strategy<Value = AnyRequestEnvelope
 }
 
 /// Any response of any version.
-pub(crate) fn any_response_envelope() -> impl Strategy<Value = AnyResponseEnvelope> {
+pub(crate) fn any_response_envelope() -> impl Strategy<Value = ResponseEnvelope> {
     let item = (bytes(), version()).prop_map(|(key, version)| KeyItem { key, version });
     let extension =
         prop_oneof![
             (vec(item, 0..5), any::<bool>(), version())
-                .prop_map(|(items, more, at)| ExtensionResponse::Keys(KeyPage { items, more, at })),
-            (number(), cursor(), version())
-                .prop_map(|(keys, next, at)| ExtensionResponse::Counted(CountStep { keys, next, at })),
+                .prop_map(|(items, more, at)| Response::Keys(KeyPage { items, more, at })),
+            (number(), cursor(), version()).prop_map(|(keys, next, at)| Response::Counted(CountStep {
+                keys,
+                next,
+                at
+            })),
         ];
-    let body = prop_oneof![
-        response().boxed().prop_map(AnyResponse::Base),
-        extension.prop_map(AnyResponse::Extension),
-        version4::response().prop_map(AnyResponse::Extension)
-    ];
-    (number(), body).prop_map(|(correlation, body)| AnyResponseEnvelope { correlation, body })
+    let body = prop_oneof![response().boxed(), extension, version4::response()];
+    (number(), body).prop_map(|(correlation, body)| ResponseEnvelope { correlation, body })
 }

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use quorumkv_protocol::entry::{Asked, Body, Effect, Entry, EvaluatedWrite, Outcome, Reconfiguration};
+use quorumkv_protocol::client::WriteOutcome;
+use quorumkv_protocol::entry::{Asked, Body, Entry, Reconfiguration};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, Role, VersionRange, Welcome};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal, Replacement};
+use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::{ClientId, ClusterId, EntryId, Epoch, ErrorCode, NodeId, RequestId, Version};
 
 pub(crate) use client::{any_request_envelope, any_response_envelope, request_envelope, response_envelope};
@@ -57,33 +59,32 @@ fn error_code() -> impl Strategy<Value = ErrorCode> {
     proptest::sample::select(crate::samples::error_codes())
 }
 
-fn outcome() -> impl Strategy<Value = Outcome> {
+fn outcome() -> impl Strategy<Value = WriteOutcome> {
     prop_oneof![
-        Just(Outcome::Applied),
-        Just(Outcome::NotFound),
-        version().prop_map(|actual| Outcome::Mismatch { actual }),
+        Just(WriteOutcome::Applied),
+        Just(WriteOutcome::NotFound),
+        version().prop_map(|actual| WriteOutcome::Mismatch { actual }),
     ]
 }
 
 fn effect() -> impl Strategy<Value = Effect> {
     prop_oneof![
-        (bytes(), bytes()).prop_map(|(key, value)| Effect::Put { key, value }),
+        (bytes(), bytes()).prop_map(|(key, value)| Effect::put(key, value)),
         bytes().prop_map(|key| Effect::Delete { key }),
     ]
 }
 
-/// The write of an entry, as releases before protocol version 4 know it.
-pub(crate) fn evaluated_write() -> impl Strategy<Value = EvaluatedWrite> {
+fn plain_write() -> impl Strategy<Value = Mutation> {
     (request_id(), number(), vec(effect(), 0..4), outcome()).prop_map(|(request, floor, effects, outcome)| {
-        EvaluatedWrite { request, floor, effects: effects.into(), outcome }
+        Mutation::of_request(request, floor, effects.into(), outcome.into())
     })
 }
 
-fn body() -> impl Strategy<Value = Body> {
+fn body() -> impl Strategy<Value = Body<Mutation>> {
     let asked = (request_id(), number()).prop_map(|(request, floor)| Asked { request, floor });
     prop_oneof![
         Just(Body::Open),
-        evaluated_write().prop_map(Body::Write),
+        plain_write().prop_map(Body::Write),
         (option::of(asked), configuration()).prop_map(|(asked, configuration)| {
             Body::Configure(Box::new(Reconfiguration { asked, configuration }))
         }),
@@ -91,7 +92,7 @@ fn body() -> impl Strategy<Value = Body> {
 }
 
 /// An entry of the log.
-pub(crate) fn entry() -> impl Strategy<Value = Entry> {
+pub(crate) fn entry() -> impl Strategy<Value = Entry<Mutation>> {
     (entry_id(), body()).prop_map(|(id, body)| Entry { id, body: body.into() })
 }
 

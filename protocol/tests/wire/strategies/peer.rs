@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, Compared, Digest, Heartbeat, HeartbeatReply, KeyAnswer, KeyProbe,
     PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply, SnapshotChunk,
@@ -13,7 +14,7 @@ use quorumkv_protocol::peer::{
 
 use super::{bytes, entry, entry_id, epoch, number, version};
 
-fn append() -> impl Strategy<Value = Append> {
+fn append() -> impl Strategy<Value = Append<Mutation>> {
     let entries = vec(entry().prop_map(Arc::new), 0..4);
     (epoch(), entry_id(), entries, version()).prop_map(|(epoch, previous, entries, committed)| Append {
         epoch,
@@ -23,7 +24,7 @@ fn append() -> impl Strategy<Value = Append> {
     })
 }
 
-fn vote() -> impl Strategy<Value = Vote> {
+fn vote() -> impl Strategy<Value = Vote<Mutation>> {
     prop_oneof![
         (epoch(), entry_id()).prop_map(|(epoch, configuration)| Vote::Prepare { epoch, configuration }),
         append().prop_map(Vote::Write),
@@ -57,7 +58,7 @@ fn position() -> impl Strategy<Value = SnapshotPosition> {
     (entry_id(), bytes()).prop_map(|(snapshot, cursor)| SnapshotPosition { snapshot, cursor })
 }
 
-fn propagate() -> impl Strategy<Value = Propagate> {
+fn propagate() -> impl Strategy<Value = Propagate<Mutation>> {
     prop_oneof![
         (epoch(), version()).prop_map(|(epoch, committed)| Propagate::Committed { epoch, committed }),
         append().prop_map(Propagate::Entries),
@@ -77,7 +78,7 @@ fn chunk() -> impl Strategy<Value = SnapshotChunk> {
         .prop_map(|(position, next, data, checksum)| SnapshotChunk { position, next, data, checksum })
 }
 
-fn propagate_reply() -> impl Strategy<Value = PropagateReply> {
+fn propagate_reply() -> impl Strategy<Value = PropagateReply<Mutation>> {
     let entries = vec(entry().prop_map(Arc::new), 0..4);
     prop_oneof![
         append_reply().prop_map(PropagateReply::Entries),
@@ -145,7 +146,7 @@ fn heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
 }
 
 /// Any peer message.
-pub(crate) fn peer_envelope() -> impl Strategy<Value = PeerEnvelope> {
+pub(crate) fn peer_envelope() -> impl Strategy<Value = PeerEnvelope<Mutation>> {
     let body = prop_oneof![
         vote().prop_map(PeerMessage::Vote),
         vote_reply().prop_map(PeerMessage::VoteReply),

@@ -4,9 +4,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
-use quorumkv_protocol::extension::{ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::history::{ClusterSettings, HistoryPage, HistoryRequest, Retention};
 use quorumkv_protocol::lease::{Lease, LeaseAnswer, LeaseKeysRequest, LeasePhase, LeaseQuery, LeaseStatus};
 use quorumkv_protocol::mutation::{Completion, Control, Effect, KeyMeta, Mutation, Outcome};
@@ -15,6 +13,7 @@ use quorumkv_protocol::range::{
 };
 use quorumkv_protocol::transaction::{Path, Step, Test, Transaction, TransactionResult};
 use quorumkv_protocol::watch::Event;
+use quorumkv_protocol::{LeaseId, Request, Response};
 
 use super::{bytes, number, outcome, request_id, text, version};
 use crate::samples::version4 as samples;
@@ -78,21 +77,20 @@ fn command() -> BoxedStrategy<CommandRequest> {
         .boxed()
 }
 
-pub(super) fn request() -> BoxedStrategy<ExtensionRequest> {
+pub(super) fn request() -> BoxedStrategy<Request> {
     let at = || select(samples::read_points());
     prop_oneof![
-        command().prop_map(ExtensionRequest::Command),
-        (transaction(), at()).prop_map(|(transaction, at)| ExtensionRequest::Query { transaction, at }),
+        command().prop_map(Request::Command),
+        (transaction(), at()).prop_map(|(transaction, at)| Request::Query { transaction, at }),
         (span(), options(), at(), any::<bool>()).prop_map(|(span, options, at, continues)| {
-            ExtensionRequest::Range(RangeRequest { span, options, at, continues })
+            Request::Range(RangeRequest { span, options, at, continues })
         }),
-        vec(lease_id(), 0..5).prop_map(|leases| ExtensionRequest::Lease(LeaseQuery::Renew { leases })),
+        vec(lease_id(), 0..5).prop_map(|leases| Request::Lease(LeaseQuery::Renew { leases })),
         (lease_id(), option::of(bytes()), any::<u32>()).prop_map(|(lease, after, limit)| {
-            ExtensionRequest::LeaseKeys(LeaseKeysRequest { lease, after, limit })
+            Request::LeaseKeys(LeaseKeysRequest { lease, after, limit })
         }),
-        (bytes(), option::of(version()), any::<u32>()).prop_map(|(key, before, limit)| {
-            ExtensionRequest::History(HistoryRequest { key, before, limit })
-        }),
+        (bytes(), option::of(version()), any::<u32>())
+            .prop_map(|(key, before, limit)| { Request::History(HistoryRequest { key, before, limit }) }),
         select(samples::requests()),
     ]
     .boxed()
@@ -109,7 +107,7 @@ fn range_result() -> BoxedStrategy<RangeResult> {
         .boxed()
 }
 
-pub(super) fn response() -> BoxedStrategy<ExtensionResponse> {
+pub(super) fn response() -> BoxedStrategy<Response> {
     let result = || {
         (version(), number(), vec(range_result(), 0..3)).prop_map(|(at, path, reads)| TransactionResult {
             at,
@@ -124,28 +122,21 @@ pub(super) fn response() -> BoxedStrategy<ExtensionResponse> {
     });
     prop_oneof![
         (select(samples::rejections()), text())
-            .prop_map(|(reason, message)| ExtensionResponse::Rejected { reason, message }),
+            .prop_map(|(reason, message)| Response::Rejected { reason, message }),
         (result(), any::<(u32, bool)>(), option::of(text())).prop_map(
             |(result, (deleted, reads_lost), leader)| {
                 let TransactionResult { at: version, path, reads } = result;
-                ExtensionResponse::Executed(CommandResult {
-                    version,
-                    path,
-                    deleted,
-                    reads,
-                    reads_lost,
-                    leader,
-                })
+                Response::Executed(CommandResult { version, path, deleted, reads, reads_lost, leader })
             }
         ),
-        result().prop_map(ExtensionResponse::Queried),
+        result().prop_map(Response::Queried),
         (range_result(), version(), option::of(number()))
-            .prop_map(|(result, at, snapshot)| ExtensionResponse::Range(RangePage { result, at, snapshot })),
+            .prop_map(|(result, at, snapshot)| Response::Range(RangePage { result, at, snapshot })),
         (vec(status, 0..5), any::<bool>())
-            .prop_map(|(leases, more)| ExtensionResponse::Lease(LeaseAnswer { leases, more })),
+            .prop_map(|(leases, more)| Response::Lease(LeaseAnswer { leases, more })),
         (vec(item().prop_map(Event::put), 0..3), any::<bool>(), version(), version()).prop_map(
             |(events, more, compacted, at)| {
-                ExtensionResponse::History(HistoryPage { events, more, compacted, at })
+                Response::History(HistoryPage { events, more, compacted, at })
             }
         ),
         select(samples::responses()),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kvd_machine::Keyed;
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;

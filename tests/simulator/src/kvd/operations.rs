@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorumkv_checker::{Action, Operation, Outcome};
 use quorumkv_protocol::RequestId;
+use quorumkv_protocol::client::WriteOutcome;
 use quorumkv_protocol::client::{Versioned, Write};
-use quorumkv_protocol::entry;
 
 /// All operations of a run. A request that is sent again is one operation.
 #[derive(Default)]
@@ -55,14 +55,14 @@ impl Operations {
     }
 
     /// A write was answered.
-    pub(crate) fn written(&mut self, at: usize, now: u64, outcome: entry::Outcome, version: u64) {
+    pub(crate) fn written(&mut self, at: usize, now: u64, outcome: WriteOutcome, version: u64) {
         self.ends(
             at,
             now,
             match outcome {
-                entry::Outcome::Applied => Outcome::Applied { version },
-                entry::Outcome::NotFound => Outcome::Absent,
-                entry::Outcome::Mismatch { actual } => Outcome::Mismatch { actual: actual.get() },
+                WriteOutcome::Applied => Outcome::Applied { version },
+                WriteOutcome::NotFound => Outcome::Absent,
+                WriteOutcome::Mismatch { actual } => Outcome::Mismatch { actual: actual.get() },
             },
         );
     }

@@ -67,6 +67,8 @@ async fn refused(cluster: &Cluster, node: usize) -> Result<Vec<(&'static str, Ve
         ("a browser", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), ErrorCode::Malformed),
         ("an empty frame", frame_of(&[]), ErrorCode::Malformed),
         ("other magic", framed(&Hello { magic: *b"QKV\x02", ..good.clone() }), ErrorCode::Malformed),
+        ("the first client", versions(1, 1), ErrorCode::UnsupportedVersion),
+        ("a client of 0.2", versions(1, 4), ErrorCode::UnsupportedVersion),
         ("versions to come", versions(VERSIONS.highest + 1, 9), ErrorCode::UnsupportedVersion),
         ("no version at all", versions(0, 0), ErrorCode::UnsupportedVersion),
         ("versions the wrong way round", versions(9, 1), ErrorCode::UnsupportedVersion),

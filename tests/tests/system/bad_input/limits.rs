@@ -3,11 +3,11 @@
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_client::Client;
-use quorumkv_protocol::client::{Consistency, Request, RequestEnvelope, Response, ResponseEnvelope, Write};
+use quorumkv_protocol::client::{Consistency, Write};
 use quorumkv_protocol::entry::MAX_KEY_LENGTH;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Limits, Role};
-use quorumkv_protocol::{ErrorCode, Version};
+use quorumkv_protocol::{ErrorCode, Request, RequestEnvelope, Response, ResponseEnvelope, Version};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
 use crate::bad_input::healthy_client::Bystander;

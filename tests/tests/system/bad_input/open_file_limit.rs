@@ -7,9 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail, ensure};
 use quorumkv_client::Client;
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::Response;
 use quorumkv_protocol::hello::{Hello, HelloReply, Role};
+use quorumkv_protocol::{ErrorCode, Response};
 use quorumkv_tests::cluster::kvd_binary;
 use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorumkv_client::NodeStatus;
-use quorumkv_protocol::entry::{Body, Effect, Entry, EvaluatedWrite, Outcome};
+use quorumkv_protocol::client::WriteOutcome;
+use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::hello::Role;
+use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{
     Append, Heartbeat, KeyProbe, PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample,
     SnapshotPosition, Vote,
@@ -49,7 +51,7 @@ async fn requests_of_an_impostor_are_answered_independently() -> Result<()> {
     })?;
     let mut answered = Vec::new();
     while answered.len() < 4 {
-        let answer: PeerEnvelope = raw.receive()?.context("the connection was closed")?;
+        let answer: PeerEnvelope<Mutation> = raw.receive()?.context("the connection was closed")?;
         ensure!(matches!(answer.body, PeerMessage::ReadSampleReply(_)), "answered {answer:?}");
         answered.push(answer.correlation);
     }
@@ -84,7 +86,7 @@ fn check_alive(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
         body: sample(None, vec![Bytes::from_static(b"bystander")]),
     })?;
     loop {
-        let answer: PeerEnvelope = raw.receive()?.context("the connection was closed")?;
+        let answer: PeerEnvelope<Mutation> = raw.receive()?.context("the connection was closed")?;
         match answer.body {
             PeerMessage::ReadSampleReply(reply) => {
                 ensure!(answer.correlation == ALIVE, "answered under {}", answer.correlation);
@@ -105,7 +107,7 @@ fn check_alive(raw: &mut Raw, leader: &NodeStatus) -> Result<()> {
 }
 
 /// Messages that no leader would send to a follower.
-fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static str, PeerMessage)> {
+fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static str, PeerMessage<Mutation>)> {
     let (epoch, me) = (leader.epoch, leader.node);
     let huge = Epoch::new(u64::MAX, me);
     let later = Epoch::new(epoch.counter() + 1, follower);
@@ -159,7 +161,7 @@ fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static s
 }
 
 /// Messages that no follower would send to its leader.
-fn invalid_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, PeerMessage)> {
+fn invalid_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, PeerMessage<Mutation>)> {
     let huge = Epoch::new(u64::MAX, me);
     let heartbeat =
         |epoch| PeerMessage::Heartbeat(Heartbeat { epoch, committed: LAST, last: LAST, compare: None });
@@ -175,23 +177,23 @@ fn invalid_from_follower(leader: &NodeStatus, me: NodeId) -> Vec<(&'static str, 
     ]
 }
 
-fn lead(epoch: Epoch) -> PeerMessage {
+fn lead(epoch: Epoch) -> PeerMessage<Mutation> {
     PeerMessage::Vote(Vote::Prepare { epoch, configuration: EntryId::ZERO })
 }
 
-fn append(epoch: Epoch, previous: EntryId, entries: Vec<Entry>) -> PeerMessage {
+fn append(epoch: Epoch, previous: EntryId, entries: Vec<Entry<Mutation>>) -> PeerMessage<Mutation> {
     let entries = entries.into_iter().map(Arc::new).collect();
     PeerMessage::Vote(Vote::Write(Append { epoch, previous, entries, committed: Version::ZERO }))
 }
 
-fn entry(id: EntryId, key: &[u8]) -> Entry {
-    let effect = Effect::Put { key: Bytes::copy_from_slice(key), value: Bytes::from_static(b"absurd") };
+fn entry(id: EntryId, key: &[u8]) -> Entry<Mutation> {
+    let effect = Effect::put(Bytes::copy_from_slice(key), Bytes::from_static(b"absurd"));
     let request = RequestId { client: ClientId::new(1), sequence: 1 };
-    let write = EvaluatedWrite { request, floor: 0, effects: vec![effect].into(), outcome: Outcome::Applied };
+    let write = Mutation::of_request(request, 0, vec![effect].into(), WriteOutcome::Applied.into());
     Entry { id, body: Body::Write(write).into() }
 }
 
-fn fetch(epoch: Epoch, after: EntryId, resume: Option<SnapshotPosition>) -> PeerMessage {
+fn fetch(epoch: Epoch, after: EntryId, resume: Option<SnapshotPosition>) -> PeerMessage<Mutation> {
     PeerMessage::Propagate(Propagate::Fetch { epoch, after, resume, whole: false })
 }
 
@@ -199,7 +201,7 @@ fn nowhere() -> SnapshotPosition {
     SnapshotPosition { snapshot: EntryId::ZERO, cursor: Bytes::from_static(b"no place") }
 }
 
-fn sample(pass: Option<EntryId>, keys: Vec<Bytes>) -> PeerMessage {
+fn sample(pass: Option<EntryId>, keys: Vec<Bytes>) -> PeerMessage<Mutation> {
     let keys = keys.into_iter().map(|key| KeyProbe { key, held: None }).collect();
     PeerMessage::ReadSample(ReadSample { configuration: EntryId::ZERO, pass, keys })
 }

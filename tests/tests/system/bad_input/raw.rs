@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
-use quorumkv_protocol::client::{
-    Failure, Request, RequestEnvelope, Response, ResponseEnvelope, WriteRequest,
-};
+use quorumkv_protocol::client::{Failure, WriteRequest};
 use quorumkv_protocol::frame::{self, FrameDecoder};
 use quorumkv_protocol::hello::{Hello, HelloReply, Role, Welcome};
-use quorumkv_protocol::{ClientId, ErrorCode, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, ErrorCode, Request, RequestEnvelope, RequestId, Response, ResponseEnvelope, Version,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

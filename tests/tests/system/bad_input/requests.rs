@@ -1,12 +1,14 @@
 //! Connections that send invalid messages after the handshake.
 
 use anyhow::{Context, Result, bail, ensure};
-use quorumkv_protocol::client::{Consistency, Request, RequestEnvelope, Response, ResponseEnvelope};
-use quorumkv_protocol::entry::EvaluatedWrite;
+use quorumkv_protocol::client::Consistency;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::Role;
+use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{Heartbeat, HeartbeatReply, PeerEnvelope, PeerMessage, ReadSample, Vote};
-use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{
+    EntryId, Epoch, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version,
+};
 use quorumkv_tests::cluster::Cluster;
 
 use crate::bad_input::healthy_client::Bystander;
@@ -62,17 +64,17 @@ fn malformed_requests() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-fn heartbeat() -> PeerEnvelope {
+fn heartbeat() -> PeerEnvelope<Mutation> {
     let heartbeat =
         Heartbeat { epoch: epoch(), committed: Version::new(3), last: Version::new(3), compare: None };
     PeerEnvelope { correlation: 1, body: PeerMessage::Heartbeat(heartbeat) }
 }
 
-fn lead() -> Vote {
+fn lead() -> Vote<Mutation> {
     Vote::Prepare { epoch: epoch(), configuration: EntryId::ZERO }
 }
 
-fn sample() -> PeerEnvelope {
+fn sample() -> PeerEnvelope<Mutation> {
     let sample = ReadSample { configuration: EntryId::ZERO, pass: None, keys: Vec::new() };
     PeerEnvelope { correlation: 1, body: PeerMessage::ReadSample(sample) }
 }
@@ -121,7 +123,7 @@ async fn as_a_peer(cluster: &Cluster) -> Result<()> {
     let stranger = Role::Peer { node: NodeId::new(!here.node.get()) };
     let (mut raw, _) = Raw::introduced(cluster.endpoint(0), stranger)?;
     raw.send(&sample())?;
-    let answer: PeerEnvelope = raw.receive()?.context("the connection was closed")?;
+    let answer: PeerEnvelope<Mutation> = raw.receive()?.context("the connection was closed")?;
     ensure!(matches!(answer.body, PeerMessage::NotMember { .. }), "it was answered {answer:?}");
     let reply = HeartbeatReply {
         epoch: here.epoch,
@@ -138,10 +140,7 @@ async fn as_a_peer(cluster: &Cluster) -> Result<()> {
         ("a client's request", framed(&request)),
         (
             "a reply",
-            framed(&PeerEnvelope::<EvaluatedWrite> {
-                correlation: 1,
-                body: PeerMessage::HeartbeatReply(reply),
-            }),
+            framed(&PeerEnvelope::<Mutation> { correlation: 1, body: PeerMessage::HeartbeatReply(reply) }),
         ),
         ("just over the limit", (PEER_FRAME_LIMIT + 1).to_be_bytes().to_vec()),
         ("an unknown message", frame_of(&[1, 8, 0])),
@@ -149,7 +148,7 @@ async fn as_a_peer(cluster: &Cluster) -> Result<()> {
     for (name, bytes) in forbidden {
         let (mut raw, _) = Raw::introduced(cluster.endpoint(0), Role::Peer { node: there.node })?;
         raw.send_bytes(&bytes)?;
-        if let Some(answer) = raw.receive::<PeerEnvelope>()? {
+        if let Some(answer) = raw.receive::<PeerEnvelope<Mutation>>()? {
             bail!("{name} was answered: {answer:?}");
         }
     }

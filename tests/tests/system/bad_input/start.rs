@@ -4,8 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::Response;
+use quorumkv_protocol::{ErrorCode, Response};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};
 

@@ -3,7 +3,7 @@
 use std::process::{Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope};
+use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, kvd_binary, wait_until};
 use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::zookeeper::{ReservedPort, ZooKeeper};

@@ -4,11 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_client::{Client, LeaseId, ReadPoint, Rejection, Retention, Span};
-use quorumkv_protocol::client::{Request, Response, Write, WriteRequest};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
+use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::lease::{LeaseKeysRequest, LeaseQuery};
 use quorumkv_protocol::watch::EventKind;
-use quorumkv_protocol::{ClientId, RequestId};
+use quorumkv_protocol::{ClientId, Request, RequestId, Response};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
 use crate::scenarios::transactions::rejection;
@@ -30,27 +29,21 @@ async fn a_revocation_deletes_the_keys_that_are_still_attached_in_one_version() 
     }
     let write = Write::Put { key: "detached".into(), value: "plain".into() };
     let (request, since) = (RequestId { client: ClientId::new(1), sequence: 1 }, client.seen_version());
-    let mut old_client = Connection::open_in_version(cluster.endpoint(follower), 1).await?;
-    old_client.request(Request::Write(WriteRequest { request, floor: 1, since, write })).await?;
+    let mut writer = Connection::open(cluster.endpoint(follower)).await?;
+    writer.request(Request::Write(WriteRequest { request, floor: 1, since, write })).await?;
     let detached = client.get_at("detached", ReadPoint::Quorum).await?.context("absent")?;
     ensure!(detached.value == "plain" && detached.lease.is_none() && detached.count == 2, "{detached:?}");
 
     ensure!(client.lease_keys(lease).await?.iter().map(|item| &item.key).eq(["a", "b", "c"]));
     let mut connection = Connection::open(cluster.endpoint(follower)).await?;
     for (after, keys, more) in [(b"a".to_vec(), 1, true), (vec![b'z'; 65_535], 0, false)] {
-        let request =
-            ExtensionRequest::LeaseKeys(LeaseKeysRequest { lease, after: Some(after.into()), limit: 1 });
-        let AnyResponse::Extension(ExtensionResponse::Keys(page)) = connection.request(request).await? else {
-            bail!("no keys")
-        };
+        let request = Request::LeaseKeys(LeaseKeysRequest { lease, after: Some(after.into()), limit: 1 });
+        let Response::Keys(page) = connection.request(request).await? else { bail!("no keys") };
         ensure!(page.items.len() == keys && page.more == more, "{page:?}");
     }
-    let renewal = connection
-        .request(ExtensionRequest::Lease(LeaseQuery::Renew { leases: vec![unknown, lease] }))
-        .await?;
-    let AnyResponse::Extension(ExtensionResponse::Lease(answer)) = renewal else {
-        bail!("answered {renewal:?}")
-    };
+    let renewal =
+        connection.request(Request::Lease(LeaseQuery::Renew { leases: vec![unknown, lease] })).await?;
+    let Response::Lease(answer) = renewal else { bail!("answered {renewal:?}") };
     ensure!(
         answer.leases.iter().map(|status| (status.id, status.ttl_ms)).eq([(lease, 3_600_000)]),
         "{answer:?}"
@@ -142,10 +135,10 @@ async fn a_deposed_leader_does_not_renew_a_lease_that_its_successor_has_revoked(
     cluster.client_of(&others).revoke(lease).await?;
 
     connection.timeout_ms = 500;
-    let renewal = connection.request(ExtensionRequest::Lease(LeaseQuery::Renew { leases: vec![lease] }));
+    let renewal = connection.request(Request::Lease(LeaseQuery::Renew { leases: vec![lease] }));
     let (response, resumed) = tokio::join!(biased; renewal, async { cluster.resume(leader) });
     resumed?;
-    ensure!(matches!(response?, AnyResponse::Base(Response::Failed(_))), "the renewal was answered");
+    ensure!(matches!(response?, Response::Failed(_)), "the renewal was answered");
     cluster.heal_all();
     Ok(cluster.end().await?)
 }

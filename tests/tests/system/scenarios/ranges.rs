@@ -3,10 +3,8 @@
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_client::{Client, Op, ReadPoint, Rejection, Retention, Span, Txn, Version};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::Response;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest};
 use quorumkv_protocol::range::{Projection, RangeOptions};
+use quorumkv_protocol::{ErrorCode, Request, Response};
 use quorumkv_tests::cluster::Cluster;
 
 use crate::scenarios::transactions::rejection;
@@ -106,10 +104,8 @@ async fn a_read_is_bounded_by_the_frame_and_by_its_deadline() -> Result<()> {
         (ReadPoint::Since(Version::new(u64::MAX)), ErrorCode::NotReady),
     ] {
         let transaction = Txn::new().then(vec![count.clone(); 1024]).into();
-        let response = connection.request(ExtensionRequest::Query { transaction, at }).await?;
-        let AnyResponse::Base(Response::Failed(failure)) = response else {
-            bail!("{at:?} was not interrupted")
-        };
+        let response = connection.request(Request::Query { transaction, at }).await?;
+        let Response::Failed(failure) = response else { bail!("{at:?} was not interrupted") };
         ensure!(failure.code == code, "{failure:?}");
     }
     Ok(cluster.end().await?)

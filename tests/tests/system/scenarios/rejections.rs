@@ -2,14 +2,11 @@
 
 use anyhow::{Result, bail, ensure};
 use quorumkv_client::{Compare, LeaseId, Limit, Op, ReadPoint, Rejection, Retention, Span, Txn};
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::Response;
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest};
-use quorumkv_protocol::hello::LISTS_KEYS;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::transaction::{Step, Transaction};
+use quorumkv_protocol::{ErrorCode, Request};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
 use crate::scenarios::transactions::rejection;
@@ -63,7 +60,7 @@ async fn an_invalid_request_is_rejected_with_its_reason_and_is_not_logged() -> R
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let (mut connection, last) =
         (Connection::open(cluster.endpoint(0)).await?, cluster.status(0).await?.last);
-    let query = |operation| ExtensionRequest::Query {
+    let query = |operation| Request::Query {
         transaction: Txn::new().then([operation]).into(),
         at: ReadPoint::Quorum,
     };
@@ -71,7 +68,7 @@ async fn an_invalid_request_is_rejected_with_its_reason_and_is_not_logged() -> R
     let mut requests = vec![
         (query(Op::put("k", "")), Rejection::MalformedTransaction),
         (query(Op::get(vec![0; over(Limit::KeyBytes)])), Rejection::LimitExceeded(Limit::KeyBytes)),
-        (ExtensionRequest::Lease(renewal), Rejection::LimitExceeded(Limit::LeasesPerRequest)),
+        (Request::Lease(renewal), Rejection::LimitExceeded(Limit::LeasesPerRequest)),
     ];
     requests.extend(
         invalid_commands().into_iter().map(|(command, reason)| (connection.command(command), reason)),
@@ -81,11 +78,6 @@ async fn an_invalid_request_is_rejected_with_its_reason_and_is_not_logged() -> R
         ensure!(answer == (reason, reason.to_string()), "{answer:?} instead of {reason:?}");
     }
     ensure!(cluster.status(0).await?.last == last && cluster.metric(0, "kvd_rejections_total").await? > 0.0);
-
-    let mut older = Connection::open_in_version(cluster.endpoint(0), LISTS_KEYS).await?;
-    let response = older.request(ExtensionRequest::HistoryStatus).await?;
-    let AnyResponse::Base(Response::Failed(failure)) = response else { bail!("answered {response:?}") };
-    ensure!(failure.code == ErrorCode::UnsupportedVersion, "{failure:?}");
     Ok(cluster.end().await?)
 }
 

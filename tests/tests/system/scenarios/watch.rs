@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_client::{Client, Event, EventKind, Limit, Op, Rejection, Retention, Span, Txn, Version, Watch};
-use quorumkv_protocol::client::{Request, Response};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchRequest, WatchResponse};
+use quorumkv_protocol::{Request, Response};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use tokio::time::timeout;
 
@@ -244,8 +243,8 @@ async fn a_late_opening_is_refused_and_a_duplicate_id_closes_the_stream() -> Res
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let mut connection = Connection::open(cluster.endpoint(0)).await?;
     connection.request(Request::Status).await?;
-    let late = connection.request(ExtensionRequest::OpenWatchStream).await?;
-    ensure!(matches!(late, AnyResponse::Base(Response::Failed(_))), "{late:?}");
+    let late = connection.request(Request::OpenWatchStream).await?;
+    ensure!(matches!(late, Response::Failed(_)), "{late:?}");
 
     let mut stream = open_stream(&cluster).await?;
     while let Ok(response) = stream.exchange_on_stream(&create()).await {
@@ -263,8 +262,8 @@ fn create() -> WatchRequest {
 /// A stream with a watch of all keys, without the client library.
 async fn open_stream(cluster: &Cluster) -> Result<Connection> {
     let mut connection = Connection::open(cluster.endpoint(0)).await?;
-    let opened = connection.request(ExtensionRequest::OpenWatchStream).await?;
-    ensure!(opened == ExtensionResponse::WatchStreamOpened.into(), "{opened:?}");
+    let opened = connection.request(Request::OpenWatchStream).await?;
+    ensure!(opened == Response::WatchStreamOpened, "{opened:?}");
     let mut response = connection.exchange_on_stream(&create()).await?;
     while !matches!(response, WatchResponse::Created { .. }) {
         response = connection.exchange_on_stream(&WatchRequest::Progress).await?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use quorumkv_protocol::client::ResponseEnvelope;
+use quorumkv_protocol::ResponseEnvelope;
 use quorumkv_secure::{ClientTls, Trust};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorumkv_protocol::hello::{Hello, HelloReply, Role};
-use quorumkv_protocol::login::{AnyHelloReply, Credentials, LoginProof, LoginReply, ScramMessage};
+use quorumkv_protocol::login::{Credentials, LoginProof, ScramMessage};
 use quorumkv_protocol::{ClusterId, ErrorCode};
 use quorumkv_secure::scram::{Binding, Client, Hash, ServerProof};
 use quorumkv_secure::{ClientTls, PLAIN_REFUSED, Secret, Trust, certs};
@@ -73,7 +73,7 @@ async fn strangers_learn_nothing(cluster: &Cluster, anonymous: &ClientTls) -> Re
             ensure!(code == ErrorCode::NotPermitted && message.contains(expected), "{hello:?}: {message}");
         }
     }
-    let junk = Hello { credentials: vec![0xff; 9].into(), ..client_hello().in_all_versions() };
+    let junk = Hello { credentials: vec![0xff; 9].into(), ..client_hello() };
     let (code, _) = Raw::connect(cluster.endpoint(0), Some(anonymous)).await?.refusal(&junk).await?;
     ensure!(code == ErrorCode::Malformed);
     Ok(())
@@ -101,12 +101,12 @@ async fn no_other_certificate_makes_a_member(cluster: &Cluster) -> Result<()> {
 fn begin(user: &str, password: &str, binding: Option<Binding>) -> (Client, Hello) {
     let (client, first) = Client::begin(Hash::Sha256, user, &Secret::new(password), binding);
     let credentials = Credentials::Scram { first: ScramMessage(first) };
-    (client, client_hello().in_all_versions().with_credentials(&credentials))
+    (client, client_hello().with_credentials(&credentials))
 }
 
 /// Takes a login up to its proof.
 async fn prove(raw: &mut Raw, client: Client, hello: Hello) -> Result<(ServerProof, LoginProof)> {
-    let AnyHelloReply::Extension(LoginReply::Challenge(challenge)) = raw.exchange(&hello).await? else {
+    let HelloReply::Challenge(challenge) = raw.exchange(&hello).await? else {
         bail!("no challenge");
     };
     let (expected, proof) = client.respond(challenge.as_bytes())?;
@@ -128,7 +128,7 @@ async fn a_login_is_mutual(cluster: &Cluster, anonymous: &ClientTls) -> Result<(
     let mut raw = Raw::connect(cluster.endpoint(0), Some(anonymous)).await?;
     let (client, hello) = begin("root", PASSWORD, Binding::exporter(&raw.stream));
     let (expected, proof) = prove(&mut raw, client, hello).await?;
-    let AnyHelloReply::Extension(LoginReply::Signature(signature)) = raw.exchange(&proof).await? else {
+    let HelloReply::Signature(signature) = raw.exchange(&proof).await? else {
         bail!("no signature");
     };
     expected.check(signature.as_bytes())?;

@@ -2,11 +2,9 @@
 
 use anyhow::{Result, bail, ensure};
 use bytes::BytesMut;
-use quorumkv_protocol::ErrorCode;
-use quorumkv_protocol::client::{Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_protocol::frame::{self, CLIENT_FRAME_LIMIT, FrameDecoder};
 use quorumkv_protocol::hello::{Hello, HelloReply, Role};
-use quorumkv_protocol::login::AnyHelloReply;
+use quorumkv_protocol::{ErrorCode, Request, RequestEnvelope, Response, ResponseEnvelope};
 use quorumkv_secure::{ClientTls, Stream, alpn};
 use quorumkv_tests::cluster::WAIT_TIMEOUT;
 use serde::Serialize;
@@ -67,7 +65,7 @@ impl Raw {
     /// Sends a frame of the handshake, which has to be refused.
     pub(crate) async fn refusal(&mut self, message: &impl Serialize) -> Result<(ErrorCode, String)> {
         match self.exchange(message).await? {
-            AnyHelloReply::Base(HelloReply::Refused { code, message }) => Ok((code, message)),
+            HelloReply::Refused { code, message } => Ok((code, message)),
             other => bail!("not refused: {other:?}"),
         }
     }

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_client::{Consistency, ScanOptions};
-use quorumkv_protocol::extension::{AnyResponse, ExtensionRequest, ExtensionResponse};
+use quorumkv_protocol::{Request, Response};
 use quorumkv_tests::cluster::Cluster;
 
 use crate::scenarios::wire::Connection;
@@ -19,7 +19,7 @@ async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
     for node in 0..3 {
         let client = cluster.client_of(&[node]);
         let count = client.count("user/", Consistency::Quorum).await?;
-        ensure!(count.keys == 4 && count.at >= Some(deleted.version), "{count:?}");
+        ensure!(count.keys == 4 && count.at >= deleted.version, "{count:?}");
         ensure!(client.count("", Consistency::Local).await?.keys == 6);
         let options = ScanOptions { after: Some("user/1".into()), limit: 2, ..ScanOptions::default() };
         let page = client.scan_keys("user/", options).await?;
@@ -32,11 +32,8 @@ async fn keys_are_counted_at_one_version_while_they_change() -> Result<()> {
     let (mut cursor, mut steps) = (None, Vec::new());
     loop {
         let (prefix, consistency) = (Bytes::from("user/"), Consistency::Quorum);
-        let response =
-            connection.request(ExtensionRequest::Count { prefix, cursor, limit: 3, consistency }).await?;
-        let AnyResponse::Extension(ExtensionResponse::Counted(step)) = response else {
-            bail!("answered {response:?}")
-        };
+        let response = connection.request(Request::Count { prefix, cursor, limit: 3, consistency }).await?;
+        let Response::Counted(step) = response else { bail!("answered {response:?}") };
         steps.push((step.keys, step.at));
         cursor = step.next;
         if cursor.is_none() {

@@ -144,8 +144,7 @@ impl Service {
         hashed: &str,
     ) -> Result<Hidden, Status> {
         let security = self.accounts.security();
-        let keeps_bcrypt = self.accounts.keeps_bcrypt();
-        let hash = Bcrypt::from_base64(hashed).filter(|_| keeps_bcrypt);
+        let hash = Bcrypt::from_base64(hashed);
         let faults = [
             (!hashed.is_empty() && hash.is_none(), HASHED_PASSWORD),
             (password.is_empty() && hash.is_none(), NO_PASSWORD),
@@ -158,7 +157,7 @@ impl Service {
         self.compute(call, move || match hash {
             Some(hash) if password.is_empty() => hash.expose().to_owned(),
             // With etcd's kind of hash, the password works in a snapshot too.
-            _ if keeps_bcrypt && Bcrypt::identifies(&password) => {
+            _ if Bcrypt::identifies(&password) => {
                 Bcrypt::new(password.as_bytes()).with_verifier(&Secret::new(password))
             }
             _ => Verifier::for_secret(&Secret::new(password)).to_text(),

@@ -1,14 +1,15 @@
 //! The faults that concern applications: paused processes, full disks, and nodes of an older release.
 
 use quorumkv_protocol::NodeId;
-use quorumkv_protocol::hello::{LISTS_KEYS, TRANSACTIONS};
+use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_replica::Input;
 
 use super::Workload;
 use crate::kvd::world::{Event, World};
 
-/// The protocol version of the last release without transactions.
-pub(crate) const OLD_PROTOCOL: u16 = LISTS_KEYS;
+/// The version of a node that has yet to be upgraded. The gate works alike for any version, and the simulator puts it
+/// before transactions, since they are the entries that its workload has most of.
+pub(crate) const OLD_PROTOCOL: u16 = TRANSACTIONS - 1;
 
 impl World {
     pub(super) const fn workload(&self) -> Workload {

@@ -14,9 +14,8 @@ use quorumkv_protocol::access::{
 };
 use quorumkv_protocol::client::WriteRequest;
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::extension::ExtensionRequest;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{Epoch, NodeId, Version, frame};
+use quorumkv_protocol::{Epoch, NodeId, Request, Version, frame};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Proposal, Reply, Token};
 
@@ -187,8 +186,8 @@ pub(super) fn forwarded(actor: Actor, request: CommandRequest) -> Proposal {
         request => UserRequest::Command(request),
     });
     let mut body = BytesMut::new();
-    frame::encode_body(&ExtensionRequest::Forwarded { actor, request }, &mut body);
-    let Ok(ExtensionRequest::Forwarded { actor, request }) = frame::decode(&body) else {
+    frame::encode_body(&Request::Forwarded { actor, request }, &mut body);
+    let Ok(Request::Forwarded { actor, request }) = frame::decode(&body) else {
         panic!("a forwarded command is decoded as something else")
     };
     let request = match request {

@@ -4,16 +4,15 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use quorumkv_protocol::access::{AccessChange, Edit, Identity, Record, Role, RowKey, UserRequest};
 use quorumkv_protocol::block::Block;
-use quorumkv_protocol::client::{Consistency, Request, Response, Write};
+use quorumkv_protocol::client::{Consistency, Write};
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::export::{ExportCursor, ExportRequest};
-use quorumkv_protocol::extension::{AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse};
 use quorumkv_protocol::hello::Role as HelloRole;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::LeaseKeysRequest;
 use quorumkv_protocol::range::{RangeOptions, Span};
 use quorumkv_protocol::transaction::Step;
-use quorumkv_protocol::{ErrorCode, NodeId, Version};
+use quorumkv_protocol::{ErrorCode, NodeId, Request, Response, ResponseEnvelope, Version};
 use quorumkv_secure::{ClientTls, Secret};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
@@ -29,15 +28,12 @@ pub(super) async fn rights_change_under_a_connection(cluster: &Cluster, i: usize
     grant(cluster, role("changing", &["changing/"], &["changing/"])).await?;
     ensure!(connection.may(get("changing/a", Consistency::Local)).await?, "a grant is not in force at once");
     let done = put("changing/a");
-    let AnyResponse::Base(Response::Written(first)) = connection.ask(done.clone()).await? else {
-        bail!("no put")
-    };
+    let Response::Written(first) = connection.ask(done.clone()).await? else { bail!("no put") };
 
     let revoked = grant(cluster, role("changing", &[], &[])).await?;
     ensure!(!connection.may(put("changing/b")).await?, "a write follows a revocation");
     let retried = connection.ask(done).await?;
-    let is_first =
-        matches!(&retried, AnyResponse::Base(Response::Written(again)) if again.version == first.version);
+    let is_first = matches!(&retried, Response::Written(again) if again.version == first.version);
     ensure!(is_first, "a retry does not get its first result: {retried:?}");
     wait_enforced(cluster, i, revoked).await?;
     ensure!(!connection.may(get("changing/a", Consistency::Local)).await?, "a read follows a revocation");
@@ -67,7 +63,7 @@ pub(super) async fn a_removed_user_loses_its_connections(cluster: &Cluster, i: u
         response.is_none_or(|response| code(&response) == Some(ErrorCode::NotPermitted)),
         "a removed user still reads"
     );
-    ensure!(idle.receive::<AnyResponseEnvelope>().await?.is_none(), "its connection is open");
+    ensure!(idle.receive::<ResponseEnvelope>().await?.is_none(), "its connection is open");
     ensure!(watcher.next_event().await?.is_none(), "the watch of a removed user has an event");
     ensure!(Connection::of(cluster, i, "removed").await?.may(get("removed/a", Consistency::Local)).await?);
     Ok(())
@@ -112,7 +108,7 @@ pub(super) async fn prefixes_are_exact(cluster: &Cluster, i: usize) -> Result<()
         (scan(b"pq/", None), &[b"pq/a"]),
         (scan(b"\0", None), &[b"\0p"]),
     ] {
-        let AnyResponse::Base(Response::Scanned(page)) = connection.ask(request.clone()).await? else {
+        let Response::Scanned(page) = connection.ask(request.clone()).await? else {
             bail!("{request:?} is not served")
         };
         ensure!(
@@ -137,13 +133,13 @@ pub(super) async fn a_snapshot_belongs_to_its_user(cluster: &Cluster, i: usize) 
         limit: 1,
     };
     let first = Connection::of(cluster, i, "pager").await?.ask(page(None, "paged/")).await?;
-    let AnyResponse::Base(Response::SnapshotScanned(first)) = first else { bail!("no page: {first:?}") };
+    let Response::SnapshotScanned(first) = first else { bail!("no page: {first:?}") };
     let next = page(Some(first.snapshot), "paged/");
 
     let foreign = Connection::of(cluster, i, "other-pager").await?.ask(next.clone()).await?;
-    ensure!(foreign == Response::SnapshotGone.into(), "another user reads the snapshot");
+    ensure!(foreign == Response::SnapshotGone, "another user reads the snapshot");
     let mut again = Connection::of(cluster, i, "pager").await?;
-    ensure!(matches!(again.ask(next.clone()).await?, AnyResponse::Base(Response::SnapshotScanned(_))));
+    ensure!(matches!(again.ask(next.clone()).await?, Response::SnapshotScanned(_)));
     ensure!(!again.may(page(Some(first.snapshot), "")).await?, "a later page has a wider prefix");
     wait_enforced(cluster, i, grant(cluster, role("pager", &[], &[])).await?).await?;
     ensure!(!again.may(next).await?, "a later page follows a revocation");
@@ -155,18 +151,15 @@ pub(super) async fn a_backup_has_the_users_of_its_snapshot(cluster: &Cluster, i:
     let mut admin = Connection::of(cluster, i, "admin").await?;
     grant(cluster, role("early", &["saved/"], &[])).await?;
     cluster.client().put("saved/early", "v").await?;
-    let rows = admin.ask(ExtensionRequest::ReadAccess { keeps_snapshot: true }).await?;
-    let AnyResponse::Extension(ExtensionResponse::Access(rows)) = rows else { bail!("no users: {rows:?}") };
+    let rows = admin.ask(Request::ReadAccess { keeps_snapshot: true }).await?;
+    let Response::Access(rows) = rows else { bail!("no users: {rows:?}") };
     ensure!(rows.rows.iter().any(|row| row.record.key() == RowKey::User("early".to_owned())));
     cluster.client().put("saved/late", "v").await?;
     let mut cursor = rows.snapshot.map(|snapshot| ExportCursor { snapshot, lease: None, key: None });
     let mut keys = Vec::new();
     while cursor.is_some() {
-        let page =
-            admin.ask(ExtensionRequest::Export(ExportRequest { prefix: Bytes::new(), cursor })).await?;
-        let AnyResponse::Extension(ExtensionResponse::Exported(page)) = page else {
-            bail!("no page: {page:?}")
-        };
+        let page = admin.ask(Request::Export(ExportRequest { prefix: Bytes::new(), cursor })).await?;
+        let Response::Exported(page) = page else { bail!("no page: {page:?}") };
         ensure!(page.at == rows.at);
         keys.extend(page.items.into_iter().map(|item| item.key));
         cursor = page.next;
@@ -174,9 +167,8 @@ pub(super) async fn a_backup_has_the_users_of_its_snapshot(cluster: &Cluster, i:
     keys.retain(|key| key.ends_with(b"early") || key.ends_with(b"late"));
     ensure!(keys == ["saved/early"], "{keys:?}");
 
-    let export = |prefix: &'static str| {
-        ExtensionRequest::Export(ExportRequest { prefix: prefix.into(), cursor: None })
-    };
+    let export =
+        |prefix: &'static str| Request::Export(ExportRequest { prefix: prefix.into(), cursor: None });
     let mut early = Connection::of(cluster, i, "early").await?;
     ensure!(early.may(export("saved/")).await? && !early.may(export("")).await?);
     Ok(())
@@ -188,7 +180,7 @@ pub(super) async fn the_keys_of_a_lease_need_their_right(cluster: &Cluster, i: u
     let id = 1 + 2 * i as u64;
     let (own, foreign) =
         (lease(&mut admin, id, "leased/a").await?, lease(&mut admin, id + 1, "leased0").await?);
-    let keys = |lease| ExtensionRequest::LeaseKeys(LeaseKeysRequest { lease, after: None, limit: 0 });
+    let keys = |lease| Request::LeaseKeys(LeaseKeysRequest { lease, after: None, limit: 0 });
     let mut lessee = Connection::of(cluster, i, "lessee").await?;
     ensure!(lessee.may(keys(own)).await?);
     ensure!(!lessee.may(keys(foreign)).await?, "the keys of a foreign lease are listed");
@@ -211,10 +203,8 @@ pub(super) async fn a_used_request_id_reads_nothing(cluster: &Cluster, i: usize)
     let forged = CommandRequest { command: steps("hidden"), ..first.clone() };
     let mut connection = Connection::of(cluster, i, "replayer").await?;
     for (request, reads) in [(first, 1), (forged, 0)] {
-        let response = connection.ask(ExtensionRequest::Command(request)).await?;
-        let AnyResponse::Extension(ExtensionResponse::Executed(result)) = response else {
-            bail!("{response:?}")
-        };
+        let response = connection.ask(Request::Command(request)).await?;
+        let Response::Executed(result) = response else { bail!("{response:?}") };
         ensure!(result.reads.len() == reads, "a used request id has the wrong reads: {result:?}");
     }
     Ok(())
@@ -233,7 +223,7 @@ pub(super) async fn a_client_is_no_forwarder(cluster: &Cluster, i: usize) -> Res
     let user = Identity { name: "impersonated".into(), created: Version::ZERO };
     let request = UserRequest::Write(write_request(Write::Delete { key: "a".into() }));
     let mut admin = Connection::of(cluster, i, "admin").await?;
-    ensure!(!admin.may(ExtensionRequest::As { user, request }).await?, "a client names a user");
+    ensure!(!admin.may(Request::As { user, request }).await?, "a client names a user");
     ensure!(!admin.may(block(None, transaction([put_step("a")]))).await?, "a client sends a block");
     Ok(())
 }
@@ -242,8 +232,8 @@ fn put_step(key: &'static str) -> Step {
     Step::Put { key: key.into(), value: "v".into(), lease: None }
 }
 
-fn block(user: Option<Identity>, command: Command) -> ExtensionRequest {
-    ExtensionRequest::Block(Block { user, requests: vec![command_request(command)] })
+fn block(user: Option<Identity>, command: Command) -> Request {
+    Request::Block(Block { user, requests: vec![command_request(command)] })
 }
 
 /// Whoever may change rows cannot become a name of `--admins`, which no change could revoke.
@@ -266,7 +256,7 @@ pub(super) async fn strangers_keep_their_rights_but_change_no_users(
     ensure!(stranger.may(put("open")).await? && stranger.may(scan(b"", None)).await?);
     ensure!(stranger.may(Request::Drain { undo: true }).await?);
     ensure!(!stranger.may(command(change())).await?, "a stranger changes users");
-    ensure!(!stranger.may(ExtensionRequest::ReadAccess { keeps_snapshot: false }).await?);
+    ensure!(!stranger.may(Request::ReadAccess { keeps_snapshot: false }).await?);
     ensure!(
         !Connection::of(cluster, i, "known").await?.may(put("open")).await?,
         "a login has more than its rights"
@@ -278,12 +268,12 @@ pub(super) async fn strangers_keep_their_rights_but_change_no_users(
     ensure!(forwarder.may(put("open")).await?);
     ensure!(!forwarder.may(command(change())).await?, "an unproven forwarder changes users");
     let user = Identity { name: "rooted".into(), created: Version::ZERO };
-    let named = ExtensionRequest::As { user, request: UserRequest::Command(command_request(change())) };
+    let named = Request::As { user, request: UserRequest::Command(command_request(change())) };
     ensure!(!forwarder.may(named).await?, "an unproven forwarder gains the rights of a user");
 
     ensure!(!forwarder.may(block(None, change())).await?, "an unproven forwarder changes users in a block");
     let mut failures = async |user| match forwarder.ask(block(user, transaction([put_step("open")]))).await? {
-        AnyResponse::Extension(ExtensionResponse::Block(result)) => {
+        Response::Block(result) => {
             Ok(Vec::from_iter(result.failures.iter().map(|(index, failure)| (*index, failure.code))))
         }
         response => bail!("a block got {response:?}"),
@@ -303,7 +293,7 @@ pub(super) async fn an_empty_node_is_not_ready(cluster: &Cluster, i: usize) -> R
     wait_until(WAIT_TIMEOUT, "the node knows its cluster", has_joined).await?;
     let mut connection = Connection::of(cluster, i, "waiting").await?;
     ensure!(connection.may(Request::Status).await?);
-    let (whoami, read) = (ExtensionRequest::Whoami, get("waiting/a", Consistency::Local));
+    let (whoami, read) = (Request::Whoami, get("waiting/a", Consistency::Local));
     let codes = [code(&connection.ask(whoami).await?), code(&connection.ask(read).await?)];
     ensure!(codes == [Some(ErrorCode::NotReady); 2], "an empty node answers from its state: {codes:?}");
     Ok(())

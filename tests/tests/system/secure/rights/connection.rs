@@ -4,17 +4,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail};
 use bytes::{Bytes, BytesMut};
-use quorumkv_protocol::client::{Consistency, Request, Response, Write, WriteRequest};
+use quorumkv_protocol::client::{Consistency, Write, WriteRequest};
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::extension::{
-    AnyRequest, AnyRequestEnvelope, AnyResponse, AnyResponseEnvelope, ExtensionRequest, ExtensionResponse,
-};
 use quorumkv_protocol::frame::{self, FrameDecoder};
 use quorumkv_protocol::hello::{Hello, HelloReply, Role};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::transaction::{Step, Transaction};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchRequest, WatchResponse};
-use quorumkv_protocol::{ClientId, ErrorCode, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, ErrorCode, Request, RequestEnvelope, RequestId, Response, ResponseEnvelope, Version,
+};
 use quorumkv_secure::{ClientTls, Stream, alpn};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT};
 use serde::Serialize;
@@ -42,31 +41,28 @@ impl Connection {
             None => tcp.into(),
         };
         let mut connection = Self { stream, received: BytesMut::new() };
-        connection.send(&Hello::new(None, role).in_all_versions()).await?;
+        connection.send(&Hello::new(None, role)).await?;
         match connection.receive().await? {
             Some(HelloReply::Welcome(_)) => Ok(connection),
             other => bail!("{address} did not welcome the connection: {other:?}"),
         }
     }
 
-    pub(super) async fn ask(&mut self, request: impl Into<AnyRequest>) -> Result<AnyResponse> {
+    pub(super) async fn ask(&mut self, request: Request) -> Result<Response> {
         self.ask_if_open(request).await?.context("the node has closed the connection")
     }
 
     /// `None` if the node has closed the connection.
-    pub(super) async fn ask_if_open(
-        &mut self,
-        request: impl Into<AnyRequest>,
-    ) -> Result<Option<AnyResponse>> {
-        let envelope = AnyRequestEnvelope { correlation: 1, timeout_ms: 30_000, body: request.into() };
+    pub(super) async fn ask_if_open(&mut self, request: Request) -> Result<Option<Response>> {
+        let envelope = RequestEnvelope { correlation: 1, timeout_ms: 30_000, body: request.into() };
         if self.send(&envelope).await.is_err() {
             return Ok(None);
         }
-        Ok(self.receive::<AnyResponseEnvelope>().await?.map(|response| response.body))
+        Ok(self.receive::<ResponseEnvelope>().await?.map(|response| response.body))
     }
 
     /// Whether a request is served or refused. Any other failure is an error.
-    pub(super) async fn may(&mut self, request: impl Into<AnyRequest>) -> Result<bool> {
+    pub(super) async fn may(&mut self, request: Request) -> Result<bool> {
         let response = self.ask(request).await?;
         match code(&response) {
             None => Ok(true),
@@ -77,8 +73,8 @@ impl Connection {
 
     /// Turns this connection into a stream with one watch. Returns whether that has started.
     pub(super) async fn watch(&mut self, prefix: &'static str) -> Result<bool> {
-        match self.ask(ExtensionRequest::OpenWatchStream).await? {
-            AnyResponse::Extension(ExtensionResponse::WatchStreamOpened) => {}
+        match self.ask(Request::OpenWatchStream).await? {
+            Response::WatchStreamOpened => {}
             response if code(&response) == Some(ErrorCode::NotPermitted) => return Ok(false),
             response => bail!("no watch stream: {response:?}"),
         }
@@ -134,9 +130,9 @@ pub(super) fn client() -> Role {
     Role::Client { name: "rights".to_owned() }
 }
 
-pub(super) const fn code(response: &AnyResponse) -> Option<ErrorCode> {
+pub(super) const fn code(response: &Response) -> Option<ErrorCode> {
     match response {
-        AnyResponse::Base(Response::Failed(failure)) => Some(failure.code),
+        Response::Failed(failure) => Some(failure.code),
         _ => None,
     }
 }
@@ -168,8 +164,8 @@ pub(super) fn command_request(command: Command) -> CommandRequest {
     CommandRequest { request: new_id(), floor: 0, since: Version::new(u64::MAX), command }
 }
 
-pub(super) fn command(command: Command) -> ExtensionRequest {
-    ExtensionRequest::Command(command_request(command))
+pub(super) fn command(command: Command) -> Request {
+    Request::Command(command_request(command))
 }
 
 pub(super) fn transaction(steps: impl Into<Vec<Step>>) -> Command {

@@ -3,9 +3,9 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use quorumkv_protocol::Version;
 use quorumkv_protocol::access::{Edit, Record, Role};
-use quorumkv_protocol::client::{Consistency, Request};
+use quorumkv_protocol::client::Consistency;
+use quorumkv_protocol::{Request, Version};
 use quorumkv_secure::Secret;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;

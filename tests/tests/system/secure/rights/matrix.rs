@@ -2,16 +2,15 @@
 
 use anyhow::{Result, ensure};
 use quorumkv_protocol::access::{AccessChange, Edit, Identity, Record, Role, UserRequest};
-use quorumkv_protocol::client::{Consistency, Request, Write};
+use quorumkv_protocol::client::{Consistency, CountCursor, Write};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::export::{ExportCursor, ExportRequest};
-use quorumkv_protocol::extension::{AnyRequest, CountCursor, ExtensionRequest};
 use quorumkv_protocol::history::{HistoryRequest, Retention};
 use quorumkv_protocol::lease::{LeaseKeysRequest, LeaseQuery};
 use quorumkv_protocol::membership::{Change, ChangeRequest};
 use quorumkv_protocol::range::{RangeOptions, RangeRequest, ReadPoint, Span};
 use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Step, Test, Transaction};
-use quorumkv_protocol::{LeaseId, NodeId, Version};
+use quorumkv_protocol::{LeaseId, NodeId, Request, Version};
 use quorumkv_secure::ClientTls;
 use quorumkv_tests::cluster::Cluster;
 
@@ -87,15 +86,15 @@ pub(super) async fn every_request_against_every_right(cluster: &Cluster, nodes: 
     Ok(())
 }
 
-fn reads(lease: LeaseId) -> Vec<(Abilities, AnyRequest)> {
+fn reads(lease: LeaseId) -> Vec<(Abilities, Request)> {
     let (prefix, limit, consistency) = (|| "app/".into(), 100, Consistency::Quorum);
     let range = |at| {
         let (span, options) = (Span::prefix("app/"), RangeOptions::default());
-        ExtensionRequest::Range(RangeRequest { span, options, at, continues: false })
+        Request::Range(RangeRequest { span, options, at, continues: false })
     };
-    let query = |steps, at| ExtensionRequest::Query { transaction: Transaction { steps }, at };
-    let count = |cursor| ExtensionRequest::Count { prefix: prefix(), cursor, limit, consistency };
-    let export = |cursor| ExtensionRequest::Export(ExportRequest { prefix: prefix(), cursor });
+    let query = |steps, at| Request::Query { transaction: Transaction { steps }, at };
+    let count = |cursor| Request::Count { prefix: prefix(), cursor, limit, consistency };
+    let export = |cursor| Request::Export(ExportRequest { prefix: prefix(), cursor });
     let base = [
         get(KEY, Consistency::Quorum),
         get(KEY, Consistency::Local),
@@ -105,7 +104,7 @@ fn reads(lease: LeaseId) -> Vec<(Abilities, AnyRequest)> {
         Request::ScanSnapshot { snapshot: Some(7), prefix: prefix(), after: None, limit },
     ];
     let extensions = [
-        ExtensionRequest::ScanKeys { prefix: prefix(), after: None, limit, consistency },
+        Request::ScanKeys { prefix: prefix(), after: None, limit, consistency },
         count(None),
         count(Some(CountCursor { snapshot: 7, after: KEY.into() })),
         range(ReadPoint::Quorum),
@@ -115,17 +114,17 @@ fn reads(lease: LeaseId) -> Vec<(Abilities, AnyRequest)> {
         query(vec![get_step()], ReadPoint::Quorum),
         query(vec![get_step()], ReadPoint::Local),
         query(vec![condition(0)], ReadPoint::Quorum),
-        ExtensionRequest::History(HistoryRequest { key: KEY.into(), before: None, limit }),
-        ExtensionRequest::LeaseKeys(LeaseKeysRequest { lease, after: None, limit }),
+        Request::History(HistoryRequest { key: KEY.into(), before: None, limit }),
+        Request::LeaseKeys(LeaseKeysRequest { lease, after: None, limit }),
         export(Some(ExportCursor { snapshot: 7, lease: None, key: None })),
     ];
-    let requests = base.map(AnyRequest::from).into_iter().chain(extensions.map(AnyRequest::from));
+    let requests = base.map(Request::from).into_iter().chain(extensions.map(Request::from));
     requests.map(|request| (READ, request)).collect()
 }
 
-fn writes(lease: LeaseId) -> Vec<(Abilities, AnyRequest)> {
-    let write = |write| AnyRequest::from(Request::Write(write_request(write)));
-    let steps = |steps: &[Step]| AnyRequest::from(command(transaction(steps)));
+fn writes(lease: LeaseId) -> Vec<(Abilities, Request)> {
+    let write = |write| Request::from(Request::Write(write_request(write)));
+    let steps = |steps: &[Step]| Request::from(command(transaction(steps)));
     let put_step = |lease| Step::Put { key: KEY.into(), value: "v".into(), lease };
     let update = Step::Update { key: KEY.into(), value: Some("w".into()), lease: LeaseUpdate::Keep };
     let swap = Write::CompareAndSet { key: KEY.into(), expected: Version::ZERO, value: "v".into() };
@@ -140,38 +139,38 @@ fn writes(lease: LeaseId) -> Vec<(Abilities, AnyRequest)> {
         // The branch is not taken, and needs its right all the same.
         (READ | WRITE, steps(&[condition(1), put_step(None)])),
         (USER, command(Command::Grant { lease: unused, ttl_ms: 600_000 }).into()),
-        (USER, ExtensionRequest::Lease(LeaseQuery::List { from: lease, limit: 1 }).into()),
+        (USER, Request::Lease(LeaseQuery::List { from: lease, limit: 1 })),
         (WRITE, steps(&[put_step(Some(lease))])),
-        (WRITE, ExtensionRequest::Lease(LeaseQuery::Renew { leases: vec![lease] }).into()),
+        (WRITE, Request::Lease(LeaseQuery::Renew { leases: vec![lease] })),
         (WRITE, command(Command::Revoke { lease }).into()),
         (WRITE, steps(&[Step::Delete { span: Span::prefix("app/") }])),
     ]
 }
 
-fn others() -> Vec<(Abilities, AnyRequest)> {
+fn others() -> Vec<(Abilities, Request)> {
     let (since, change) = (Version::new(u64::MAX), Change::Promote(NodeId::new(7)));
     let request = ChangeRequest { request: new_id(), floor: 0, since, change, force: false };
     let role = Record::Role(Role::new(format!("role{}", new_id().client.get())));
     let user = Identity { name: "both".into(), created: Version::ZERO };
     let inner = UserRequest::Write(write_request(Write::Delete { key: KEY.into() }));
     vec![
-        (LOGIN, Request::Status.into()),
-        (LOGIN, Request::Members.into()),
-        (LOGIN, ExtensionRequest::Whoami.into()),
-        (LOGIN, ExtensionRequest::Security.into()),
-        (CLIENT, ExtensionRequest::HistoryStatus.into()),
-        (CLIENT, ExtensionRequest::CommitTimes(Vec::new()).into()),
-        (MEMBERSHIP, Request::Change { request, dry_run: true }.into()),
-        (OPERATE, Request::Drain { undo: true }.into()),
+        (LOGIN, Request::Status),
+        (LOGIN, Request::Members),
+        (LOGIN, Request::Whoami),
+        (LOGIN, Request::Security),
+        (CLIENT, Request::HistoryStatus),
+        (CLIENT, Request::CommitTimes(Vec::new())),
+        (MEMBERSHIP, Request::Change { request, dry_run: true }),
+        (OPERATE, Request::Drain { undo: true }),
         (OPERATE, command(Command::Compact { version: Version::new(1) }).into()),
         (OPERATE, command(Command::SetHistory(Some(Retention::default()))).into()),
         (ADMIN, scan(b"", None).into()),
-        (ADMIN, ExtensionRequest::ReadAccess { keeps_snapshot: false }.into()),
+        (ADMIN, Request::ReadAccess { keeps_snapshot: false }),
         (
             ADMIN,
             command(Command::Access(AccessChange { edits: vec![Edit::put(Version::ZERO, role)] })).into(),
         ),
-        (NOBODY, ExtensionRequest::As { user, request: inner }.into()),
+        (NOBODY, Request::As { user, request: inner }),
     ]
 }
 

@@ -8,7 +8,7 @@ use quorumkv_protocol::access::{
 };
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
-use quorumkv_protocol::hello::TRANSACTIONS;
+use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test, Transaction};
