@@ -1,10 +1,10 @@
 //! The command line of `kvd`: the flags of a node, or one of the other commands with its own flags.
 
 use clap::{Parser, Subcommand};
+use kvd_node::config::flags::Flags;
+use kvd_recover::{RecoverFlags, RestoreFlags};
 
-use crate::config::flags::Flags;
 use crate::dev::{DemoFlags, DevFlags};
-use crate::recover::{RecoverFlags, RestoreFlags};
 
 const EXAMPLE: &str = "Examples: a cluster to try out; one for etcd's clients; a node of a cluster of three on one machine;\n\
     a node on each of three machines, without ZooKeeper\n  \
@@ -63,4 +63,12 @@ pub enum Command {
     /// Verifies the data, and creates from it the directory of a new cluster's first node. Further nodes can
     /// then join. New versions begin far above those of the old cluster, so none is used twice.
     Restore(RestoreFlags),
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_command_line_is_well_formed() {
+        kvd_node::config::PROFILE.command::<super::CommandLine>().debug_assert();
+    }
 }

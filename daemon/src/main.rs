@@ -6,6 +6,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    kvd::allocator::tune();
-    quorumkv_server::main::<kvd::program::Kvd>()
+    kvd_program::allocator::tune();
+    quorumkv_server::main::<kvd_program::program::Kvd>()
 }

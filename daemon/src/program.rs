@@ -5,18 +5,18 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
+use kvd_etcd_move::MoveError;
+use kvd_node::RunError;
+use kvd_node::config::{Config, PROFILE};
+use kvd_node::etcd_program;
 use quorumkv_server::Program;
 use quorumkv_server::command_line::{USAGE, arguments, fail, frugal_runtime, runtime};
 use quorumkv_server::program::Outcome;
 use quorumkv_server::settings::Profile;
 
 use crate::command_line::{Command, CommandLine};
-use crate::config::{Config, PROFILE, etcd_command};
 use crate::dev::{self, DevError};
-use crate::etcd_program;
-use crate::files;
-use crate::recover::{self, RecoverError};
-use crate::shell::{self, RunError};
+use crate::restore;
 
 const NAME: &str = PROFILE.name;
 
@@ -37,8 +37,7 @@ impl Program for Kvd {
     }
 
     fn subcommands() -> Vec<clap::Command> {
-        let more = "`kvd etcd --help` lists the flags. Under the name etcd, the program does the same.";
-        vec![clap::Command::new(etcd_program::COMMAND).about(etcd_command::ABOUT).after_help(more)]
+        vec![etcd_program::command()]
     }
 
     fn run_subcommand(name: &str) -> Option<Outcome> {
@@ -46,11 +45,11 @@ impl Program for Kvd {
     }
 
     fn run(mut config: Config) -> Outcome {
-        config.common.max_connections = files::fit_connections(config.common.max_connections);
+        config.common.max_connections = kvd_node::fit_connections(config.common.max_connections);
         let is_etcd = config.etcd_mode.is_some();
         let runtime = frugal_runtime(NAME)?;
         // As a spawned task, the node is scheduled fairly with the others, even on a single thread.
-        let ended = runtime.block_on(async { tokio::spawn(shell::run(config)).await });
+        let ended = runtime.block_on(async { tokio::spawn(kvd_node::run(config)).await });
         // Unfinished work can be abandoned safely. A DNS lookup may take half a minute.
         runtime.shutdown_background();
         let ended = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
@@ -75,12 +74,14 @@ fn run_command() -> Outcome {
     let matches = arguments(NAME, PROFILE.command::<CommandLine>())?;
     let dev_failed =
         |error: DevError| fail(NAME, &error.to_string(), if error.is_usage() { USAGE } else { 1 });
-    let recover_failed = |error: RecoverError| fail(NAME, &error.to_string(), error.exit_code());
+    let recover_failed = |error: MoveError| fail(NAME, &error.to_string(), error.exit_code());
     match Command::from_arg_matches(&matches).expect("the first argument names a subcommand") {
         Command::Dev(flags) => runtime(NAME)?.block_on(dev::run(flags)).map_err(dev_failed)?,
         Command::Demo(flags) => runtime(NAME)?.block_on(dev::run_demo(flags)).map_err(dev_failed)?,
-        Command::Recover(flags) => recover::run(&flags).map_err(recover_failed)?,
-        Command::Restore(flags) => recover::restore(&flags).map_err(recover_failed)?,
+        Command::Recover(flags) => {
+            kvd_recover::run(&flags).map_err(MoveError::from).map_err(recover_failed)?
+        }
+        Command::Restore(flags) => restore::run(&flags).map_err(recover_failed)?,
     }
     Ok(ExitCode::SUCCESS)
 }

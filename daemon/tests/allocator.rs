@@ -15,7 +15,7 @@ fn free_memory_returns_to_the_system_while_a_part_of_it_is_reused() {
         kib.parse::<u64>().unwrap() >> 10
     };
     let buffer = |mib: usize| black_box(vec![1_u8; mib << 20]);
-    kvd::allocator::tune();
+    kvd_program::allocator::tune();
     let before = resident_mib();
     let burst: Vec<_> = (0..24).map(|_| buffer(1)).collect();
     assert!(resident_mib() >= before + 20);

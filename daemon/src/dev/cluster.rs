@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use kvd_node::controls::Action;
 use quorumkv_server::dev::{MIN_PAUSE, Process, Restarts, stop_all};
 use rustix::process::Signal as ProcessSignal;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -20,7 +21,6 @@ use super::process::{command, wait_for_exit};
 use super::process_file::ProcessFile;
 use super::text::{Printer, ReadyMessage};
 use super::watch::{self, Endpoint, Observation};
-use crate::console::controls::Action;
 
 /// How long nodes have to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

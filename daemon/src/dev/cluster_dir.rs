@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use kvd_node::controls::Controls;
 use quorumkv_files::create_directory;
 use quorumkv_server::data_dir::{Listing, write_atomic};
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,6 @@ use tempfile::TempDir;
 use super::DevError;
 use super::flags::{DevFlags, EtcdPorts, Shape};
 use super::secure::Certificates;
-use crate::console::controls::Controls;
 
 /// The version of `dev.json`.
 const FORMAT: u32 = 1;

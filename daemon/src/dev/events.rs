@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kvd_node::STOPPING;
 use quorumkv_protocol::Epoch;
 use quorumkv_protocol::client::{NodeRole, NodeStatus};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::watch::{Observation, ProbeResult};
-use crate::node::STOPPING;
 
 /// Why a node's process exited.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorumkv_protocol::membership::MAX_MEMBERS;
+use quorumkv_zookeeper::{ConnectString, DEFAULT_PORT};
 
 use super::DevError;
-use crate::coordination::{ConnectString, DEFAULT_PORT};
 
 /// The distance between a node's port and its port for health and metrics, which is also the default of a
 /// node.

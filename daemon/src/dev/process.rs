@@ -5,13 +5,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::ExitStatus;
 
+use kvd_node::REMOVED;
 use quorumkv_server::dev::{Process, next_exit};
 
 use super::cluster_dir::ClusterDir;
 use super::events::ExitCause;
 use super::flags::{HOST, Shape};
 use super::text;
-use crate::shell::REMOVED;
 
 /// The session timeout of the nodes. It is short enough to watch an election, and long enough for a busy
 /// laptop.

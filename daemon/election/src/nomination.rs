@@ -1,0 +1,24 @@
+//! Moves a chosen node to the front of the election.
+
+use std::time::Duration;
+
+use quorumkv_zookeeper::Session;
+
+use crate::candidates::Listing;
+use crate::{Coordinator, RegistryError};
+
+impl Coordinator {
+    /// Deletes the znodes before that of `address`, if it has one. Their owners enrol again at the tail. Idempotent.
+    pub async fn nominate(&self, address: &str, within: Duration) -> Result<(), RegistryError> {
+        let folder = &format!("{}/election", self.registry.root);
+        let attempt = |session: Session| async move {
+            let listing = Listing::new(session.children(folder).await?.unwrap_or_default());
+            // The lowest goes last, so that no other node is elected in between.
+            for candidate in listing.before(address).iter().rev() {
+                session.delete(&format!("{folder}/{}", candidate.name)).await?;
+            }
+            Ok(())
+        };
+        self.registry.call("nominate a leader", self.stretch(within), attempt).await
+    }
+}

@@ -1,0 +1,185 @@
+//! Changes of the members and of the leader, with etcd's errors.
+
+use std::time::{Duration, Instant};
+
+use quorumkv_etcd::status::{Code, Status};
+use quorumkv_etcd::store::MemberChange;
+use quorumkv_protocol::access::Actor;
+use quorumkv_protocol::membership::{Change, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal};
+use quorumkv_protocol::{Certainty, NodeId, Response, Version};
+use tokio::time::{timeout, timeout_at};
+
+use super::{NodeCluster, is_listed_as_learner};
+use crate::etcd::leader_client::Backoff;
+use crate::shared::unstarted::{Intent, PeerUrls, overlap};
+use crate::shared::{Event, LeaderOperation, Leadership, change_request};
+
+/// How often a successor is nominated. It may not have caught up or enrolled at first.
+const NOMINATION_INTERVAL: Duration = Duration::from_millis(250);
+
+impl NodeCluster {
+    pub(super) async fn change_members(
+        &self,
+        change: MemberChange,
+        actor: Actor,
+        deadline: Instant,
+    ) -> Result<u64, Status> {
+        let (id, change) = translate(change)?;
+        // Unlike a read, a change is not repeated at another node, so it waits through a slow election.
+        let mut backoff = Backoff::until(deadline);
+        while let Err(status) = self.store.quorum().catch_up(deadline).await {
+            if status != Status::NO_LEADER || !backoff.pause().await {
+                return Err(status);
+            }
+        }
+        self.check(&change)?;
+        let (node, topology) = (&self.node, &self.node.topology);
+        // A node that has learned of its removal no longer listens to the leader.
+        let has_left = async {
+            node.stopping.cancelled().await;
+            change == Change::Remove(node.id) && !topology.configurations().is_settled(node.id)
+        };
+        let version = tokio::select! {
+            biased;
+            true = has_left => return Ok(id.get()),
+            committed = self.commit(&change, &actor, deadline) => committed?,
+        };
+        // The response lists this node's members. The change is committed even if they do not show it in time.
+        let mut backoff = Backoff::until(deadline);
+        while topology.configurations().latest.id.version < version
+            && change != Change::Remove(node.id)
+            && backoff.pause().await
+        {}
+        Ok(id.get())
+    }
+
+    /// Applies the rules that only etcd has. Safety does not depend on them, so the leader need not.
+    fn check(&self, change: &Change) -> Result<(), Status> {
+        let latest = &self.node.topology.configurations().latest;
+        let awaits_promotion = |member: &&Member| self.is_etcd_learner(latest, member.node);
+        match change {
+            // Installers repeat an addition, and take this error for success.
+            Change::AddLearner(new) if latest.members().any(|member| overlap(member, new)) => {
+                Err(Status::PEER_URLS_EXIST)
+            }
+            Change::AddLearner(new)
+                if Intent::of(new.node) == Some(Intent::Learner)
+                    && latest.learners.iter().filter(awaits_promotion).count() >= self.max_learners =>
+            {
+                Err(Status::TOO_MANY_LEARNERS)
+            }
+            Change::Promote(id) if latest.member(*id).is_some() && !is_listed_as_learner(latest, *id) => {
+                Err(Status::NOT_A_LEARNER)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Repeats one request until it is decided. Returns the version of its entry; zero if it needs none.
+    async fn commit(&self, change: &Change, actor: &Actor, deadline: Instant) -> Result<Version, Status> {
+        let request = change_request(change.clone(), self.node.freshness.committed());
+        let (mut backoff, mut is_uncertain) = (Backoff::until(deadline), false);
+        loop {
+            let operation = LeaderOperation::Change { request: request.clone(), dry_run: false };
+            let (status, is_retriable) =
+                match self.store.leader().send(operation, actor.clone(), deadline).await {
+                    Ok(Response::Written(written)) => return Ok(written.version),
+                    Ok(Response::Refused(refusal)) => match refusal {
+                        Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => {
+                            (Status::TIMED_OUT, true)
+                        }
+                        // The member has this address already.
+                        Refusal::AlreadyMember(_) if matches!(change, Change::Replace { .. }) => {
+                            return Ok(Version::ZERO);
+                        }
+                        refusal => return Err(status_of(&refusal)),
+                    },
+                    Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
+                    Err(failure) => {
+                        is_uncertain |= failure.code.certainty() == Certainty::Unknown;
+                        let is_retriable = failure.code.is_transient();
+                        (failure.into(), is_retriable)
+                    }
+                };
+            if !is_retriable || !backoff.pause().await {
+                return Err(if is_uncertain { Status::OUTCOME_UNKNOWN } else { status });
+            }
+        }
+    }
+
+    pub(super) async fn transfer_leadership(&self, target: NodeId, deadline: Instant) -> Result<(), Status> {
+        let (node, mut leadership) = (&self.node, self.node.topology.watch_leadership());
+        if node.topology.leadership() != Leadership::Leading {
+            return Err(Status::NOT_LEADER);
+        }
+        if !node.topology.configurations().latest.is_voter(target) {
+            return Err(Status::BAD_TRANSFEREE);
+        }
+        if target == node.id {
+            return Ok(());
+        }
+        tracing::info!(%target, "transferring leadership");
+        let has_moved =
+            |now: &Leadership| matches!(now, Leadership::Following { epoch, .. } if epoch.node() == target);
+        let transfer = async {
+            loop {
+                node.events.send(Event::Nominate(target)).await.map_err(|_| Status::STOPPED)?;
+                if timeout(NOMINATION_INTERVAL, leadership.wait_for(has_moved)).await.is_ok() {
+                    break;
+                }
+            }
+            // A node follows its successor before that has established its epoch.
+            let mut backoff = Backoff::until(deadline);
+            while node.state().applied().epoch.node() != target {
+                if !backoff.pause().await {
+                    return Err(Status::TRANSFER_TIMED_OUT);
+                }
+            }
+            Ok(())
+        };
+        timeout_at(deadline.into(), transfer).await.unwrap_or(Err(Status::TRANSFER_TIMED_OUT))
+    }
+}
+
+/// The native change, and the member that it is about.
+fn translate(change: MemberChange) -> Result<(NodeId, Change), Status> {
+    let add = |intent: Intent, address| {
+        let node = intent.mark(rand::random());
+        (node, Change::AddLearner(Member { node, address }))
+    };
+    Ok(match change {
+        MemberChange::AddVoter(urls) => add(Intent::Voter, address_of(&urls)?),
+        MemberChange::AddLearner(urls) => add(Intent::Learner, address_of(&urls)?),
+        MemberChange::Promote(id) => (NodeId::new(id), Change::Promote(NodeId::new(id))),
+        MemberChange::Update(id, urls) => {
+            (NodeId::new(id), Change::relocate(NodeId::new(id), address_of(&urls)?))
+        }
+        MemberChange::Remove(id) => (NodeId::new(id), Change::Remove(NodeId::new(id))),
+    })
+}
+
+fn address_of(urls: &[String]) -> Result<String, Status> {
+    let text = urls.join(",");
+    if text.len() > MAX_ADDRESS_LENGTH {
+        let message =
+            format!("kvd: the peer URLs of a member have at most {MAX_ADDRESS_LENGTH} bytes together");
+        return Err(Status::new(Code::InvalidArgument, message));
+    }
+    PeerUrls::parse(&text).map(|urls| urls.to_string()).ok_or(Status::INVALID_PEER_URLS)
+}
+
+fn status_of(refusal: &Refusal) -> Status {
+    match refusal {
+        Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => Status::TIMED_OUT,
+        Refusal::UnknownNode(_) => Status::MEMBER_NOT_FOUND,
+        Refusal::AlreadyMember(_) => Status::NOT_A_LEARNER,
+        Refusal::LastVoter(_) => Status::NOT_ENOUGH_STARTED,
+        Refusal::TooFewLive { .. } => Status::UNHEALTHY,
+        Refusal::NotCaughtUp { .. } => Status::LEARNER_NOT_READY,
+        Refusal::AddressTaken { .. } => Status::PEER_URLS_EXIST,
+        Refusal::Unsound => Status::new(
+            Code::FailedPrecondition,
+            format!("kvd: the cluster has {MAX_MEMBERS} members already, or its leader needs an upgrade"),
+        ),
+    }
+}

@@ -1,0 +1,109 @@
+//! The watch hub as etcd's API sees it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use kvd_watch::Output;
+use quorumkv_etcd::status::Status;
+use quorumkv_etcd::store::{self, Events, Pending};
+use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
+use quorumkv_protocol::{Rejection, Version};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::view::revision_at;
+use crate::shared::{Node, Unavailable};
+use crate::watch::{Feed, Hub, Outage};
+
+/// How often a stream that stays through an outage looks at the node.
+const OUTAGE_CHECK: Duration = Duration::from_millis(500);
+
+/// The events of this node.
+pub(super) struct HubEvents {
+    pub(super) node: Arc<Node>,
+    pub(super) hub: Arc<Hub>,
+    pub(super) horizon: watch::Receiver<Version>,
+}
+
+struct HubFeed {
+    node: Arc<Node>,
+    feed: Feed,
+}
+
+impl HubEvents {
+    /// As in etcd, only a client that requires a leader is sent away for the lack of one. Many others never resume.
+    async fn ending_outage(&self, requires_leader: bool) -> Outage {
+        loop {
+            let outage = self.hub.outage(requires_leader).await;
+            if requires_leader || !matches!(outage, Outage::Node(Unavailable::CutOff) | Outage::Stale) {
+                return outage;
+            }
+            sleep(OUTAGE_CHECK).await;
+        }
+    }
+}
+
+impl Events for HubEvents {
+    fn open(&self) -> Box<dyn store::Feed> {
+        Box::new(HubFeed { node: Arc::clone(&self.node), feed: Feed::open(&self.hub) })
+    }
+
+    fn horizon(&self) -> watch::Receiver<Version> {
+        self.horizon.clone()
+    }
+
+    /// All codes are `Unavailable`: clientv3 gives its watches up after most others.
+    fn outage(&self, requires_leader: bool) -> BoxFuture<'_, Status> {
+        Box::pin(self.ending_outage(requires_leader).map(|outage| match outage {
+            Outage::Node(Unavailable::Stopping | Unavailable::Drained) => Status::STOPPED,
+            Outage::Leaderless => Status::NO_LEADER,
+            Outage::Node(_) | Outage::Stale => Status::UNHEALTHY,
+        }))
+    }
+}
+
+impl store::Feed for HubFeed {
+    fn revision_at(&self, version: Version) -> Version {
+        revision_at(&self.node, version)
+    }
+
+    fn create(
+        &mut self,
+        watch: WatchId,
+        filter: &WatchFilter,
+        after: Option<Version>,
+    ) -> Result<Version, Rejection> {
+        let mut out = Output::default();
+        self.feed.create(watch, filter, after, &mut out).expect("the caller has checked the id");
+        self.feed.count(&out);
+        match out.into_responses()[..] {
+            [WatchResponse::Created { after, .. }] => Ok(after),
+            [WatchResponse::Ended { reason, .. }] => Err(reason),
+            ref other => unreachable!("a create was answered with {other:?}"),
+        }
+    }
+
+    fn cancel(&mut self, watch: WatchId) {
+        self.feed.cancel(watch);
+    }
+
+    fn ready(&mut self, awaited: Option<Version>) -> BoxFuture<'_, ()> {
+        self.feed.wake_at(awaited);
+        Box::pin(self.feed.ready())
+    }
+
+    fn read(&mut self) -> Pending<'_, Vec<WatchResponse>> {
+        Box::pin(async {
+            let mut out = Output::default();
+            self.feed.read(&mut out).await.map_err(|_| Status::UNHEALTHY)?;
+            self.feed.count(&out);
+            Ok(out.into_responses())
+        })
+    }
+
+    fn cursor(&mut self, watch: Option<WatchId>) -> Option<Version> {
+        self.feed.synced().cursor(watch)
+    }
+}

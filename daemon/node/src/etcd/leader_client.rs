@@ -1,0 +1,205 @@
+//! Sends requests to the leader on behalf of etcd's clients.
+//!
+//! Those clients never repeat a write, because etcd cannot tell a retry from a new request. Here the node gives each
+//! write a request id and retries it, so a change of the leader is a pause.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumkv_etcd::status::Status;
+use quorumkv_protocol::access::Actor;
+use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
+use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
+use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Response, Version};
+use quorumkv_replica::Proposal;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout_at};
+
+use crate::serve::Forwarder;
+use crate::shared::replies::{SHUTTING_DOWN, failure_of};
+use crate::shared::{Arrival, Event, LeaderCall, LeaderOperation, Leadership, Node, ReplyTo, Ticket};
+
+/// The first pause before a retry. It is short, because a request that finds no leader waits in the forwarder.
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+
+/// The longest pause before a retry.
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
+
+/// One client of the leader, which all connections of the port share.
+#[derive(Clone)]
+pub(super) struct LeaderClient {
+    pub(super) node: Arc<Node>,
+    forwarder: Forwarder,
+    /// The most keys that a transaction may change.
+    max_keys: u32,
+}
+
+/// A command and its request id, which all attempts carry.
+pub(super) struct OpenWrite<'a> {
+    pub(super) ticket: Ticket<'a>,
+    since: Version,
+    command: Command,
+    actor: Actor,
+    deadline: Instant,
+}
+
+/// The result of sending a request once.
+pub(super) type Attempt = Result<Response, Failure>;
+
+/// Exponential backoff within a deadline.
+pub(super) struct Backoff {
+    pause: Duration,
+    deadline: Instant,
+}
+
+impl Backoff {
+    pub(super) const fn until(deadline: Instant) -> Self {
+        Self { pause: MIN_BACKOFF, deadline }
+    }
+
+    /// Pauses before a retry. Returns false at once if no time would be left for that.
+    pub(super) async fn pause(&mut self) -> bool {
+        if Instant::now() + self.pause >= self.deadline {
+            return false;
+        }
+        sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+        true
+    }
+}
+
+impl OpenWrite<'_> {
+    pub(super) fn proposal(&self) -> Proposal {
+        let (request, floor) = (self.ticket.id(), self.ticket.floor);
+        let request = CommandRequest { request, floor, since: self.since, command: self.command.clone() };
+        Proposal { request, actor: self.actor.clone() }
+    }
+}
+
+impl LeaderClient {
+    pub(super) const fn new(node: Arc<Node>, forwarder: Forwarder, max_keys: u32) -> Self {
+        Self { node, forwarder, max_keys }
+    }
+
+    /// Gives a command its request id. The leader judges the actor.
+    pub(super) fn begin(&self, command: Command, actor: Actor, deadline: Instant) -> OpenWrite<'_> {
+        let (ticket, since) = (self.node.open_calls.begin(), self.node.freshness.committed());
+        OpenWrite { ticket, since, command, actor, deadline }
+    }
+
+    /// Commits a write exactly once, and waits until this node has applied it. It may have had a `first` attempt.
+    ///
+    /// A transaction becomes a large one only when it has exceeded a limit, because a large one may occupy the leader for seconds.
+    pub(super) async fn commit(
+        &self,
+        mut write: OpenWrite<'_>,
+        first: Option<Box<Attempt>>,
+    ) -> Result<CommandResult, Status> {
+        let decided = self.decide(&mut write, first).await?;
+        let OpenWrite { ticket, command, actor, deadline, .. } = write;
+        drop(ticket);
+        let result = match (decided, command) {
+            (Err(Rejection::LimitExceeded(limit)), Command::Transaction(transaction))
+                if limit.widened() != limit =>
+            {
+                let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
+                self.decide(&mut self.begin(large, actor, deadline), None).await??
+            }
+            (decided, _) => decided?,
+        };
+        if !self.node.freshness.has_applied(result.version) {
+            let applied = timeout_at(deadline.into(), self.node.freshness.applied(result.version));
+            applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
+        }
+        Ok(result)
+    }
+
+    /// Sends a write until it is executed, or rejected without any effect.
+    async fn decide(
+        &self,
+        write: &mut OpenWrite<'_>,
+        mut first: Option<Box<Attempt>>,
+    ) -> Result<Result<CommandResult, Rejection>, Status> {
+        if let Err(reason) = write.command.validate() {
+            return Ok(Err(reason));
+        }
+        let (mut backoff, mut certainty) = (Backoff::until(write.deadline), Certainty::NotApplied);
+        loop {
+            let attempt = if let Some(attempt) = first.take() {
+                *attempt
+            } else {
+                let Proposal { request, actor } = write.proposal();
+                self.send(LeaderOperation::Command(request), actor, write.deadline).await
+            };
+            let (status, is_retriable) = match attempt {
+                Ok(Response::Executed(result)) => return Ok(Ok(result)),
+                Ok(Response::Rejected { reason: Rejection::NotUpgraded, .. })
+                    if certainty == Certainty::Unknown =>
+                {
+                    return Err(Status::OUTCOME_UNKNOWN);
+                }
+                // Any other rejection is in the log, so it is the result of all attempts.
+                Ok(Response::Rejected { reason, .. }) => return Ok(Err(reason)),
+                Ok(_) => return Err(Status::OUTCOME_UNKNOWN),
+                // This node lags. No attempt was logged, so the request is still new.
+                Err(Failure { code: ErrorCode::RequestExpired, .. })
+                    if certainty == Certainty::NotApplied =>
+                {
+                    write.since = self.node.freshness.committed();
+                    (Status::TIMED_OUT, true)
+                }
+                Err(failure) => {
+                    if failure.code.certainty() == Certainty::Unknown {
+                        certainty = Certainty::Unknown;
+                    }
+                    let is_retriable = failure.code.is_transient();
+                    (failure.into(), is_retriable)
+                }
+            };
+            if !is_retriable || !backoff.pause().await {
+                return Err(if certainty == Certainty::Unknown { Status::OUTCOME_UNKNOWN } else { status });
+            }
+        }
+    }
+
+    /// Renews or lists leases. Both are idempotent.
+    pub(super) async fn leases(
+        &self,
+        query: LeaseQuery,
+        actor: Actor,
+        deadline: Instant,
+    ) -> Result<LeaseAnswer, Status> {
+        query.validate()?;
+        let mut backoff = Backoff::until(deadline);
+        loop {
+            match self.send(LeaderOperation::Lease(query.clone()), actor.clone(), deadline).await {
+                Ok(Response::Lease(answer)) => return Ok(answer),
+                Ok(Response::Rejected { reason, .. }) => return Err(reason.into()),
+                Ok(_) => return Err(Status::UNHEALTHY),
+                Err(failure) if failure.code.is_transient() && backoff.pause().await => {}
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// One attempt. The replica and the forwarder answer by the deadline, unless this node is stalled.
+    pub(super) async fn send(&self, operation: LeaderOperation, actor: Actor, deadline: Instant) -> Attempt {
+        let (reply, response) = oneshot::channel();
+        let call =
+            LeaderCall { operation, actor, deadline, arrival: Arrival::Direct, reply: ReplyTo::Task(reply) };
+        if self.node.topology.leadership() == Leadership::Leading {
+            if self.node.events.send(Event::Call(call)).await.is_err() {
+                return Err(failure_of(ErrorCode::ShuttingDown, SHUTTING_DOWN));
+            }
+        } else {
+            self.forwarder.forward(call);
+        }
+        match response.await {
+            Ok(Response::Failed(failure)) => Err(failure),
+            Ok(response) => Ok(response),
+            // The owner has stopped with the request in its hands.
+            Err(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Budgets the process's file descriptors among its components.
+//!
+//! A node whose log or state cannot open a file has to exit. Connections take descriptors too, so the node
+//! rejects clients before they run out.
+
+use std::fs;
+
+use quorumkv_server::open_files::file_limit;
+
+/// Files for connections that other nodes have opened to this one.
+pub(crate) const NODES: usize = 32;
+
+/// Files for the log, the links to other nodes, ZooKeeper, health and metrics, and those that the state opens
+/// briefly during merges.
+const OWN: usize = 64;
+
+/// The parts of a limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Shares {
+    /// Tables that the state keeps open. They count twice, because readers may hold on to a replaced database.
+    state: usize,
+    /// Connections without a handshake, or that are being refused.
+    handshakes: usize,
+    /// Connections of clients.
+    clients: usize,
+}
+
+impl Shares {
+    /// Divides a limit, with this many files open already.
+    fn of(limit: usize, open: usize) -> Self {
+        let state = kvd_state::max_open_tables(limit);
+        let handshakes = (limit / 16).clamp(4, 1024);
+        let clients = limit.saturating_sub(open + OWN + NODES + 2 * state + handshakes).max(1);
+        Self { state, handshakes, clients }
+    }
+}
+
+/// The maximum number of connections without a handshake.
+pub(crate) fn of_handshakes() -> usize {
+    Shares::of(file_limit(), 0).handshakes
+}
+
+/// How many clients may be connected: `wanted`, or fewer if there are too few files. The log reports that.
+#[must_use]
+pub fn fit_connections(wanted: usize) -> usize {
+    let (limit, open) = (file_limit(), fs::read_dir("/proc/self/fd").map_or(0, Iterator::count));
+    let fit = Shares::of(limit, open).clients;
+    if fit < wanted {
+        tracing::warn!(
+            "only {limit} files may be open, so this node takes {fit} connections of clients and not {wanted}: raise the limit (ulimit -n)"
+        );
+    }
+    wanted.min(fit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_what_nobody_else_needs() {
+        for limit in [256, 1024, 4096, 20_000, 1 << 20] {
+            let Shares { state, handshakes, clients } = Shares::of(limit, 20);
+            assert_eq!(20 + OWN + NODES + 2 * state + handshakes + clients, limit);
+            assert!(clients >= limit / 5, "{clients} of {limit}");
+        }
+        assert!(Shares::of(20_000, 20).clients > 10_000, "a usual limit fits the default");
+        assert_eq!(Shares::of(64, 20).clients, 1, "a node without a client would be of no use");
+    }
+}

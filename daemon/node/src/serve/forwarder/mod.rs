@@ -1,0 +1,361 @@
+//! Forwards requests that only the leader can answer: writes, commands, lease queries and membership changes.
+//!
+//! A forwarded request stays here until it is answered or its deadline passes. When the leader changes, or
+//! the connection to it breaks, all pending requests are resent to the next leader. Request ids make that
+//! idempotent. If this node cannot reach the leader, it soon redirects its clients, because other nodes may
+//! reach it.
+
+mod forward;
+#[cfg(test)]
+mod tests;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use quorumkv_links::frames::{self, ConnectionError, Reader, Writer};
+use quorumkv_protocol::client::Failure;
+use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
+use quorumkv_protocol::hello::{Hello, Limits, Role};
+use quorumkv_protocol::{ErrorCode, Request, RequestEnvelope, Response, ResponseEnvelope};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::watch;
+use tokio::time::{Interval, MissedTickBehavior, interval, sleep};
+use tokio_util::task::TaskTracker;
+
+pub(crate) use forward::{MIN_REDIRECT_TIME, mark_uncertain};
+
+use crate::shared::{LeaderCall, Leadership, Node};
+use forward::{Forward, LEADER_TIMEOUT};
+
+/// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
+const QUEUED_REQUESTS: usize = 16_384;
+
+/// A batch ends at this size. While its write blocks, later requests are certainly not applied, and free their memory
+/// when they expire.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// How often to check deadlines. A response may come this much late.
+const EXPIRY_SCAN: Duration = Duration::from_millis(25);
+
+/// The pause before another try at a leader that refused or could not be reached.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A leader that has been silent for this long with requests outstanding is probed with a status request,
+/// which it answers immediately.
+const PROBE_AFTER: Duration = Duration::from_millis(250);
+
+/// The correlation of that request. No forwarded request has it.
+const PROBE_CORRELATION: u64 = 0;
+
+/// Accepts requests for the leader.
+#[derive(Clone, Debug)]
+pub(crate) struct Forwarder {
+    queue: Sender<Forward>,
+    unanswered: TaskTracker,
+}
+
+impl Forwarder {
+    /// A forwarder, and the queue that [`run`] serves. Each call counts among the `unanswered` while it waits.
+    pub(crate) fn new(unanswered: TaskTracker) -> (Self, Receiver<Forward>) {
+        let (queue, forwards) = channel(QUEUED_REQUESTS);
+        (Self { queue, unanswered }, forwards)
+    }
+
+    /// Forwards a request.
+    pub(crate) fn forward(&self, call: LeaderCall) {
+        if let Err(refused) = self.queue.try_send(Forward::new(call, &self.unanswered)) {
+            refused.into_inner().refuse();
+        }
+    }
+}
+
+/// The node is shutting down, so there is nothing left to forward.
+struct ShuttingDown;
+
+/// The connection to the leader.
+struct Link<'a> {
+    /// The leader's address.
+    leader: &'a str,
+    /// The negotiated protocol version.
+    protocol: u16,
+    reader: Reader,
+    writer: Writer,
+    buffer: BytesMut,
+    /// The requests up to this correlation have been sent on it.
+    sent: u64,
+    expiry: Interval,
+}
+
+impl<'a> Link<'a> {
+    fn new(leader: &'a str, protocol: u16, reader: Reader, writer: Writer) -> Self {
+        let mut expiry = interval(EXPIRY_SCAN);
+        // It is not polled while no request waits.
+        expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Self { leader, protocol, reader, writer, buffer: BytesMut::new(), sent: 0, expiry }
+    }
+}
+
+/// The unanswered requests, by the correlation under which they are sent.
+struct Pending {
+    node: Arc<Node>,
+    queue: Receiver<Forward>,
+    leadership: watch::Receiver<Leadership>,
+    forwards: BTreeMap<u64, Forward>,
+    next: u64,
+    /// Since when the current leader has been unreachable.
+    lost: Option<Instant>,
+    /// When the leader last responded, or when a request was sent while none was outstanding.
+    heard: Instant,
+    /// Whether it has been probed since then.
+    probed: bool,
+}
+
+/// Forwards the requests in `queue` until the node exits.
+pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
+    let leadership = node.topology.watch_leadership();
+    Pending::new(node, queue, leadership).run().await;
+}
+
+impl Pending {
+    fn new(node: Arc<Node>, queue: Receiver<Forward>, leadership: watch::Receiver<Leadership>) -> Self {
+        let (forwards, heard) = (BTreeMap::new(), Instant::now());
+        Self { node, queue, leadership, forwards, next: 0, lost: None, heard, probed: false }
+    }
+
+    async fn run(mut self) {
+        while let Ok(()) = self.serve_leader().await {}
+    }
+
+    fn add(&mut self, forward: Forward) {
+        self.next += 1;
+        self.forwards.insert(self.next, forward);
+    }
+
+    /// Serves the current leader until there is another.
+    async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
+        let leader = self.leadership.borrow_and_update().clone();
+        self.lost = None;
+        match leader {
+            Leadership::Leading => self.take_over().await,
+            Leadership::Unknown => self.wait_for(std::future::pending::<()>()).await.map(|_| ()),
+            Leadership::Following { address, .. } => {
+                while self.follow(&address).await? {}
+                Ok(())
+            }
+        }
+    }
+
+    /// Connects to the leader and forwards to it. Returns false if there is another leader, and true if this
+    /// one has to be retried.
+    async fn follow(&mut self, leader: &str) -> Result<bool, ShuttingDown> {
+        let started = *self.lost.get_or_insert_with(Instant::now);
+        let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id });
+        let dialer = self.node.dialer.clone();
+        let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
+            None => return Ok(false),
+            Some(Err(error)) => error,
+            Some(Ok((reader, writer, welcome))) => {
+                self.lost = None;
+                let link = Link::new(leader, welcome.version, reader, writer);
+                let Err(error) = self.serve_connection(link).await else {
+                    return Ok(false);
+                };
+                self.lost = Some(match &error {
+                    // The leader was reachable, but refused the requests.
+                    ConnectionError::Refused(_) => started.max(self.heard),
+                    ConnectionError::Io(error) if error.kind() == io::ErrorKind::TimedOut => self.heard,
+                    _ => Instant::now(),
+                });
+                error
+            }
+        };
+        tracing::debug!(leader, "forwarding interrupted: {error}");
+        Ok(self.wait_for(sleep(PAUSE)).await?.is_some())
+    }
+
+    /// Waits for `something`, and meanwhile accepts requests and expires overdue ones. `None` if the
+    /// leadership changed first.
+    async fn wait_for<F: Future>(&mut self, something: F) -> Result<Option<F::Output>, ShuttingDown> {
+        tokio::pin!(something);
+        let mut expiry = interval(EXPIRY_SCAN);
+        loop {
+            tokio::select! {
+                output = &mut something => return Ok(Some(output)),
+                changed = self.leadership.changed() => return changed.map(|()| None).map_err(|_| ShuttingDown),
+                forward = self.queue.recv() => self.add(forward.ok_or(ShuttingDown)?),
+                _ = expiry.tick() => self.expire(),
+            }
+        }
+    }
+
+    /// This node leads itself, so nothing needs to be forwarded.
+    async fn take_over(&mut self) -> Result<(), ShuttingDown> {
+        let mut unanswered: VecDeque<Forward> = std::mem::take(&mut self.forwards).into_values().collect();
+        loop {
+            let forward = match unanswered.pop_front() {
+                Some(forward) => forward,
+                None => tokio::select! {
+                    changed = self.leadership.changed() => return changed.map_err(|_| ShuttingDown),
+                    forward = self.queue.recv() => forward.ok_or(ShuttingDown)?,
+                },
+            };
+            self.node.events.send(forward.into_event()).await.map_err(|_| ShuttingDown)?;
+        }
+    }
+
+    /// Forwards over one connection, until it breaks (an error) or the leadership changes.
+    async fn serve_connection(&mut self, mut link: Link<'_>) -> Result<(), ConnectionError> {
+        let mut batch = Vec::new();
+        self.on_sign_of_life();
+        loop {
+            // Further requests may arrive during each write.
+            while link.sent < self.next {
+                if !self.send(&mut link).await? {
+                    return Ok(());
+                }
+            }
+            tokio::select! {
+                changed = self.leadership.changed() => return changed.map_err(|_| ConnectionError::Closed),
+                count = self.queue.recv_many(&mut batch, frames::COALESCED_MESSAGES) => {
+                    if count == 0 {
+                        return Err(ConnectionError::Closed);
+                    }
+                    batch.drain(..).for_each(|forward| self.add(forward));
+                }
+                // Cancel safe: the reader keeps the received part of a frame. A keepalive is no sign of life,
+                // because a leader also sends them while it reads no requests.
+                response = frames::receive_skipping_keepalives(&mut link.reader) => self.answer(response?, link.leader)?,
+                _ = link.expiry.tick(), if !self.forwards.is_empty() => {
+                    self.expire();
+                    if self.should_probe()? {
+                        self.probed = true;
+                        let timeout_ms = u32::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+                        let body = Request::Status;
+                        let probe = RequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body };
+                        if !self.write([probe].into(), &mut link).await? {
+                            return Ok(());
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// The leader has responded, or has no outstanding request.
+    fn on_sign_of_life(&mut self) {
+        (self.heard, self.probed) = (Instant::now(), false);
+    }
+
+    /// Whether to probe the leader. Fails if a probe went unanswered. A long silence alone proves nothing,
+    /// because a write waits for its quorum.
+    fn should_probe(&mut self) -> Result<bool, ConnectionError> {
+        if self.forwards.is_empty() {
+            self.on_sign_of_life();
+        }
+        let quiet = self.heard.elapsed();
+        // The leader reads no more than this many requests from one connection, so it would not read the
+        // probe.
+        if quiet < PROBE_AFTER || self.forwards.len() >= Limits::DEFAULT.in_flight as usize {
+            return Ok(false);
+        }
+        // On a slow link, everything that was sent before has to arrive first.
+        let allowance: Duration = self.forwards.values().map(Forward::allowance).sum();
+        if self.probed && quiet >= LEADER_TIMEOUT + allowance {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the leader is unresponsive").into());
+        }
+        Ok(!self.probed)
+    }
+
+    /// Sends the next batch of requests. Returns false if the leadership changed before all was written: a
+    /// leader that has stopped reading must not keep the requests from the next one.
+    async fn send(&mut self, link: &mut Link<'_>) -> Result<bool, ConnectionError> {
+        // No request was outstanding before these.
+        if self.forwards.first_key_value().is_none_or(|(&first, _)| first > link.sent) {
+            self.on_sign_of_life();
+        }
+        let (now, mut numbers, mut bytes) = (Instant::now(), Vec::new(), 0);
+        for (&number, forward) in self.forwards.range(link.sent + 1..) {
+            numbers.push(number);
+            bytes += forward.bytes();
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        link.sent = numbers.last().copied().unwrap_or(self.next);
+        let envelope = |correlation| {
+            let Entry::Occupied(mut forward) = self.forwards.entry(correlation) else { return None };
+            // An older leader would close the connection, and with it fail the requests that it does support.
+            if !forward.get().is_supported_by(link.protocol) {
+                forward.remove().reject(link.leader);
+                return None;
+            }
+            Some(forward.get_mut().attempt(correlation, link.protocol, now))
+        };
+        let envelopes = numbers.into_iter().filter_map(envelope).collect();
+        self.write(envelopes, link).await
+    }
+
+    /// Reads responses meanwhile, because the leader stops reading while too many of them are unread. Deadlines
+    /// pass meanwhile too, also those of new requests.
+    async fn write(
+        &mut self,
+        envelopes: Vec<RequestEnvelope>,
+        link: &mut Link<'_>,
+    ) -> Result<bool, ConnectionError> {
+        let sending = frames::send_all_to_peer(&mut link.writer, envelopes, &mut link.buffer);
+        tokio::pin!(sending);
+        loop {
+            tokio::select! {
+                // Most writes complete at once, and then nothing else is polled.
+                biased;
+                sent = &mut sending => return sent.map(|()| true),
+                changed = self.leadership.changed() => return changed.map(|()| false).map_err(|_| ConnectionError::Closed),
+                _ = link.expiry.tick() => self.expire(),
+                response = frames::receive_skipping_keepalives(&mut link.reader) => self.answer(response?, link.leader)?,
+                forward = self.queue.recv(), if self.forwards.len() < QUEUED_REQUESTS => {
+                    self.add(forward.ok_or(ConnectionError::Closed)?);
+                }
+            }
+        }
+    }
+
+    /// Hands a response to its client. Fails if the response shows that this is not the leader (any more).
+    /// The requests that it refused are sent to the next one.
+    fn answer(&mut self, response: ResponseEnvelope, leader: &str) -> Result<(), ConnectionError> {
+        if let Response::Failed(Failure { code, message, .. }) = &response.body
+            && matches!(code, ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::NotReady)
+        {
+            return Err(ConnectionError::Refused(message.clone()));
+        }
+        self.on_sign_of_life();
+        if let Some(forward) = self.forwards.remove(&response.correlation) {
+            forward.answer(response.body, leader, &self.node);
+        }
+        Ok(())
+    }
+
+    fn expire(&mut self) {
+        // Without a leader, a client that keeps cancelling its requests would fill the memory with them.
+        self.forwards.retain(|_, forward| !forward.is_abandoned());
+        let now = Instant::now();
+        let lost = if self.node.availability.is_cut_off() {
+            Some(LEADER_TIMEOUT)
+        } else {
+            self.lost.map(|since| now - since)
+        };
+        let is_over = |forward: &Forward| {
+            forward.deadline() <= now || lost.is_some_and(|lost| forward.should_redirect(now, lost))
+        };
+        for (_, forward) in self.forwards.extract_if(.., |_, forward| is_over(forward)) {
+            if forward.deadline() <= now {
+                forward.time_out();
+            } else {
+                forward.redirect(self.leadership.borrow().address().map(ToOwned::to_owned));
+            }
+        }
+    }
+}

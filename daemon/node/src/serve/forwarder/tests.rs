@@ -1,0 +1,125 @@
+//! The forwarder in front of a leader that has stopped reading.
+
+use bytes::Bytes;
+use quorumkv_protocol::client::Write;
+use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::hello::{HelloReply, VERSIONS, Welcome};
+use quorumkv_protocol::{ClientId, Epoch, NodeId, RequestId, Version};
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::*;
+use crate::shared::replies::failure;
+use crate::shared::{Arrival, LeaderOperation, ReplyTo, for_tests};
+
+/// More than the buffers of a connection hold.
+const PUTS: usize = 128;
+
+/// Longer than any test.
+const PATIENT: Duration = Duration::from_hours(1);
+
+/// A forwarder whose write is blocked: the leader has read only the first of its puts.
+struct Blocked {
+    forwarder: Forwarder,
+    responses: Vec<oneshot::Receiver<Response>>,
+    /// The leader's side of the connection. The leader accepts no second one.
+    reader: Reader,
+    writer: Writer,
+    first: u64,
+    _leadership: watch::Sender<Leadership>,
+    _task: AbortOnDropHandle<()>,
+    _directory: TempDir,
+}
+
+impl Blocked {
+    async fn start() -> Self {
+        let directory = TempDir::new().expect("a directory");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let (leadership, watched) = watch::channel(Leadership::Following { epoch: Epoch::ZERO, address });
+        let (forwarder, queue) = Forwarder::new(TaskTracker::new());
+        let value = Bytes::from(vec![7; 1 << 20]);
+        let responses = (0..PUTS).map(|_| put(&forwarder, value.clone(), PATIENT)).collect();
+        let task = tokio::spawn(Pending::new(for_tests::node(directory.path()), queue, watched).run());
+
+        let (stream, _) = listener.accept().await.expect("the forwarder connects");
+        let (mut reader, mut writer) = frames::split(stream.into()).expect("a connection");
+        reader.set_limit(PEER_FRAME_LIMIT, None);
+        frames::receive::<Hello>(&mut reader).await.expect("a handshake");
+        let (node, limits) = (NodeId::new(2), Limits::DEFAULT);
+        let welcome =
+            Welcome { version: VERSIONS.lowest, cluster: None, node, committed: Version::ZERO, limits };
+        frames::send(&mut writer, &HelloReply::Welcome(welcome)).await.expect("it is sent");
+        let first: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
+        Self {
+            forwarder,
+            responses,
+            reader,
+            writer,
+            first: first.correlation,
+            _leadership: leadership,
+            _task: AbortOnDropHandle::new(task),
+            _directory: directory,
+        }
+    }
+
+    /// Reads the other puts, and returns the request after them. Fails if the forwarder has given up the connection.
+    async fn drain(&mut self) -> RequestEnvelope {
+        let last = put(&self.forwarder, Bytes::new(), PATIENT);
+        self.responses.push(last);
+        let mut requests = 1;
+        loop {
+            let request: RequestEnvelope = frames::receive(&mut self.reader).await.expect("a request");
+            requests += usize::from(request.correlation != PROBE_CORRELATION);
+            if requests > PUTS {
+                return request;
+            }
+        }
+    }
+}
+
+fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Receiver<Response> {
+    let request = CommandRequest {
+        request: RequestId { client: ClientId::new(1), sequence: 1 },
+        floor: 1,
+        since: Version::ZERO,
+        command: Command::Write(Write::Put { key: "key".into(), value }),
+    };
+    let (reply, response) = oneshot::channel();
+    forwarder.forward(LeaderCall {
+        operation: LeaderOperation::Command(request),
+        actor: quorumkv_protocol::access::Actor::Anonymous,
+        deadline: Instant::now() + timeout,
+        arrival: Arrival::Direct,
+        reply: ReplyTo::Task(reply),
+    });
+    response
+}
+
+async fn code(response: oneshot::Receiver<Response>) -> ErrorCode {
+    match response.await {
+        Ok(Response::Failed(failure)) => failure.code,
+        other => panic!("not a failure: {other:?}"),
+    }
+}
+
+/// A leader reads no further requests while too many responses are unread, so both would wait for each other.
+#[tokio::test]
+async fn responses_are_read_while_a_write_blocks() {
+    let mut blocked = Blocked::start().await;
+    let body = failure(ErrorCode::Overloaded, "later").into();
+    let response = ResponseEnvelope { correlation: blocked.first, body };
+    frames::send(&mut blocked.writer, &response).await.expect("it is sent");
+    assert_eq!(code(blocked.responses.remove(0)).await, ErrorCode::Overloaded);
+    assert_eq!(blocked.drain().await.correlation, blocked.first + PUTS as u64);
+}
+
+#[tokio::test]
+async fn a_request_behind_a_blocked_write_expires_and_is_never_sent() {
+    let mut blocked = Blocked::start().await;
+    let hasty = put(&blocked.forwarder, Bytes::new(), Duration::from_millis(50));
+    assert_eq!(code(hasty).await, ErrorCode::NoQuorum);
+    assert_eq!(blocked.drain().await.correlation, blocked.first + PUTS as u64 + 1);
+}

@@ -1,0 +1,109 @@
+//! The port of a node: hands each connection to the part that serves its role.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use quorumkv_links::AddressBook;
+use quorumkv_links::frames::ConnectionError;
+use quorumkv_links::greeting::{Denial, Greeting};
+use quorumkv_links::handshake::{Admitted, Handshake, LocalIdentity, PeerHandler, PeerListener};
+use quorumkv_protocol::ErrorCode;
+use quorumkv_protocol::hello::Role;
+use quorumkv_secure::Security;
+use quorumkv_server::listener::Listener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::clients::Remote;
+use super::origin::Origin;
+use super::{Clients, login};
+use crate::files;
+use crate::shared::{MESH_ROLE, NO_MESH, Principal};
+
+/// Accepts connections until `stop` is cancelled.
+pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usize, stop: CancellationToken) {
+    let tasks = clients.node.tasks.clone();
+    let port = Port { clients, forwarders: Semaphore::new(files::NODES), stop: stop.clone() };
+    // Clients and nodes leave some files for connections without a handshake.
+    let sockets = max_connections + files::NODES + files::of_handshakes();
+    PeerListener::spawn(port, listener, sockets, &tasks, stop);
+}
+
+struct Port {
+    clients: Clients,
+    /// The free slots for nodes that forward requests. Further ones take a client's slot.
+    forwarders: Semaphore,
+    stop: CancellationToken,
+}
+
+impl PeerHandler for Port {
+    type Client = Principal;
+
+    fn identity(&self) -> LocalIdentity {
+        let node = &self.clients.node;
+        LocalIdentity {
+            node: node.id,
+            cluster: node.topology.cluster(),
+            committed: node.freshness.committed(),
+        }
+    }
+
+    fn security(&self) -> &Security {
+        &self.clients.node.security
+    }
+
+    fn address_book(&self) -> &AddressBook {
+        &self.clients.node.topology.address_book
+    }
+
+    async fn admit_client(&self, greeting: &mut Greeting) -> Result<Option<Admitted<Principal>>, Denial> {
+        let client = login::authenticate(&self.clients.node, greeting).await?;
+        Ok(Some(Admitted { is_anonymous: matches!(client, Principal::Anonymous), client }))
+    }
+
+    async fn serve(&self, handshake: Handshake, client: Option<Principal>) -> Result<(), ConnectionError> {
+        if handshake.role == MESH_ROLE {
+            let Some(mesh) = self.clients.node.topology.mesh.get() else {
+                self.clients.node.health.record_refused_mesh();
+                return Err(handshake.refuse(ErrorCode::NotPermitted, NO_MESH).await);
+            };
+            let version = handshake.version;
+            let (reader, writer) = handshake.accept().await?;
+            return mesh.send((reader, writer, version)).await.map_err(|_| ConnectionError::Closed);
+        }
+        let metrics = &self.clients.node.metrics;
+        let forwarded = match handshake.role {
+            Role::Peer { node } => {
+                let _counted = metrics.connected("member");
+                return handshake.serve_peer(node, &self.clients.node.peers()).await;
+            }
+            Role::Forwarder { .. } => true,
+            Role::Client { .. } => false,
+        };
+        let slot = if forwarded { self.forwarders.try_acquire().ok() } else { None };
+        let Some(_slot) = slot.or_else(|| self.clients.node.limits.connections.try_acquire().ok()) else {
+            let message = "this node has as many connections as it accepts: try another node, or later";
+            return Err(handshake.refuse(ErrorCode::Overloaded, message).await);
+        };
+        let _counted = metrics.connected(if forwarded { "forwarder" } else { "client" });
+        let (origin, version) =
+            (Origin { peer: handshake.address, local: handshake.local_address }, handshake.version);
+        let is_node = login::is_node_without_login(&self.clients.node, &handshake.role);
+        let principal =
+            client.unwrap_or(if handshake.is_proven_node { Principal::Node } else { Principal::Anonymous });
+        let (expected, node) = (handshake.unchecked_cluster, &self.clients.node);
+        // A client of the cluster that this one replaces may connect while this node starts. This needs no waker:
+        // each request wakes the task, and the check comes first.
+        let is_foreign = poll_fn(|_| match expected.zip(node.topology.cluster()) {
+            Some((expected, actual)) if expected != actual => Poll::Ready(()),
+            Some(_) | None => Poll::Pending,
+        });
+        let (reader, writer) = handshake.accept_with(self.clients.limits(forwarded)).await?;
+        let remote = Remote { origin, principal, forwarded, is_node, version };
+        tokio::select! {
+            biased;
+            () = is_foreign => Err(ConnectionError::Refused("the client expects another cluster".to_owned())),
+            ended = self.clients.serve(reader, writer, remote, &self.stop) => ended,
+        }
+    }
+}

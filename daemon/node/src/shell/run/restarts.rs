@@ -1,0 +1,72 @@
+//! The runs of a node within one process. A node begins another whenever its identity or its data is replaced.
+
+use std::sync::Arc;
+
+use kvd_data_dir::{DataDir, Membership};
+use quorumkv_protocol::NodeId;
+use quorumkv_server::signals::StopSignals;
+
+use super::run_once;
+use crate::config::{Config, Storage};
+use crate::shell::conversion::Conversion;
+use crate::shell::error::RunError;
+
+/// Why a run of the node finished.
+pub(super) enum End {
+    /// It was asked to stop.
+    Stopped,
+    /// It has to restart at once.
+    Restart(Staleness),
+    /// It has to restart with etcd's data, as the founder of this cluster.
+    Converted(Arc<Conversion>, Membership),
+}
+
+/// Whether the last start found the data directory to be stale.
+pub(super) enum Staleness {
+    /// It did not.
+    None,
+    /// ZooKeeper shows that it is an older copy.
+    Older,
+    /// It is an older copy, and others lead that can restore this node. The text is for display.
+    Outdated(String),
+    /// It is empty, and the node has claimed this id in place of its own.
+    Claimed(NodeId),
+}
+
+/// Runs a node until it is asked to stop.
+///
+/// # Errors
+/// See [`RunError`].
+pub async fn run(config: Config) -> Result<(), RunError> {
+    // A signal between two starts counts as well.
+    let mut signals = StopSignals::new()?;
+    let mut staleness = Staleness::None;
+    if let Some(pod) = &config.pod {
+        pod.clear_if_removed()?;
+    }
+    let mut conversion = tokio::select! {
+        prepared = Conversion::prepare(&config) => prepared?,
+        _ = signals.next() => return Ok(()),
+    };
+    loop {
+        let ended = run_once(config.clone(), staleness, conversion.take()).await;
+        if let (Err(RunError::Removed { .. }), Some(pod)) = (&ended, &config.pod) {
+            pod.mark_removed();
+        }
+        staleness = match ended? {
+            End::Stopped => return Ok(()),
+            End::Restart(found) => found,
+            End::Converted(conversion, membership) => {
+                conversion.install(membership).await?;
+                Staleness::None
+            }
+        };
+        if signals.have_come().await {
+            // An id can be claimed only once.
+            if let (Staleness::Claimed(id), Storage::Disk) = (staleness, config.storage) {
+                DataDir::open(&config.data_dir)?.adopt(id)?;
+            }
+            return Ok(());
+        }
+    }
+}

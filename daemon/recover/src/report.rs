@@ -1,0 +1,181 @@
+//! Reports what is kept, and what may be lost.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use quorumkv_protocol::membership::Configuration;
+use serde_json::{Value, json};
+
+use crate::RecoverError;
+use crate::new::{NewCluster, OPEN};
+use crate::survivor::Survivor;
+
+/// The findings in the given directories.
+pub(crate) struct Report<'a> {
+    survivors: &'a [Survivor],
+    best: &'a Survivor,
+    /// The configurations in which the best log was, or may have been, committed. The newest is last.
+    configurations: Vec<Configuration>,
+    /// The number of versions that the new cluster skips.
+    bump: u64,
+}
+
+impl<'a> Report<'a> {
+    pub(crate) fn new(survivors: &'a [Survivor], best: &'a Survivor, bump: u64) -> Self {
+        Self { survivors, best, configurations: best.configurations(), bump }
+    }
+
+    /// The newest configuration of the best log, which is in effect.
+    fn latest(&self) -> &Configuration {
+        self.configurations.last().expect("the state has one")
+    }
+
+    /// The voters of a configuration whose logs are given, with everything that they have voted for.
+    fn present(&self, configuration: &Configuration) -> usize {
+        let is_whole = |one: &Survivor| one.log_lost.is_none() && !one.is_older_copy;
+        let is_here = |voter| self.survivors.iter().any(|one| one.node == voter && is_whole(one));
+        configuration.count(is_here)
+    }
+
+    /// The voters of the newest configuration whose directories are given.
+    pub(crate) fn present_voters(&self) -> usize {
+        self.latest().count(|voter| self.survivors.iter().any(|one| one.node == voter))
+    }
+
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.present(self.latest()) >= self.latest().quorum()
+    }
+
+    pub(crate) fn quorum_error(&self) -> RecoverError {
+        let latest = self.latest();
+        RecoverError::Quorum {
+            present: self.present(latest),
+            voters: latest.voters.len(),
+            quorum: latest.quorum(),
+        }
+    }
+
+    /// Whether no quorum can have committed anything without one of the given nodes.
+    fn loses_nothing(&self) -> bool {
+        self.configurations.iter().all(|configuration| {
+            configuration.voters.len() - self.present(configuration) < configuration.quorum()
+        })
+    }
+
+    /// The human-readable report.
+    pub(crate) fn text(&self, made: Option<&NewCluster>, to: &Path) -> String {
+        let best = self.best;
+        let mut text = String::new();
+        for survivor in self.survivors {
+            let is_best = if std::ptr::eq(survivor, best) { "best" } else { "    " };
+            let log = match &survivor.log_lost {
+                Some(why) if survivor.last != survivor.applied => {
+                    format!("log only to {}: {why}", survivor.last)
+                }
+                Some(why) => format!("its log cannot be used: {why}"),
+                None => format!("log to {}", survivor.last),
+            };
+            let doubt =
+                survivor.state_doubt.as_ref().map_or(String::new(), |why| format!(", damaged: {why}"));
+            let age = if survivor.is_older_copy { "; an older copy, which counts as missing" } else { "" };
+            let _ = writeln!(
+                text,
+                "{is_best}  {} (node {}): {log}, state to {}{doubt}{age}",
+                survivor.path.display(),
+                survivor.node,
+                survivor.applied
+            );
+        }
+        let _ = writeln!(text, "kept: {}", self.kept());
+        let _ = writeln!(text, "may be lost: {}", self.lost());
+        if let Some((users, roles)) = self.users_and_roles() {
+            let _ = writeln!(
+                text,
+                "users: {users} users and {roles} roles are as they were at version {}; repeat later removals and \
+                 changes of secrets",
+                best.last.version
+            );
+            if !best.access().settings().is_some_and(|settings| settings.auth_enabled) {
+                let _ = writeln!(text, "warning: {OPEN}");
+            }
+        }
+        match made {
+            Some(made) => text.push_str(&made.text(self.bump, to, &best.cluster.to_string())),
+            None => text.push_str("nothing was made: leave out --dry-run"),
+        }
+        text
+    }
+
+    /// The numbers of users and roles that are kept, if there are any.
+    fn users_and_roles(&self) -> Option<(usize, usize)> {
+        let access = self.best.access();
+        (!access.is_empty()).then(|| (access.users().count(), access.roles().count()))
+    }
+
+    fn kept(&self) -> String {
+        let (applied, last) = (self.best.applied.version, self.best.last.version);
+        if applied == last {
+            format!("versions up to {last}, all of them committed")
+        } else {
+            format!(
+                "versions up to {last}; up to {applied} they are known to be committed, those after it may be writes that were \
+                 never acknowledged"
+            )
+        }
+    }
+
+    fn lost(&self) -> String {
+        let latest = self.latest();
+        let (voters, present, quorum) = (latest.voters.len(), self.present(latest), latest.quorum());
+        let missing = match voters - present {
+            0 => "none is missing".to_owned(),
+            1 => "1 is missing or incomplete".to_owned(),
+            missing => format!("{missing} are missing or incomplete"),
+        };
+        if self.loses_nothing() {
+            format!("nothing that was acknowledged: that took {quorum} of {voters} nodes, and {missing}")
+        } else {
+            format!(
+                "every version after {}: a write was acknowledged when {quorum} of {voters} nodes had it, and {missing}",
+                self.best.last.version
+            )
+        }
+    }
+
+    /// The report for programs.
+    pub(crate) fn json(&self, made: Option<&NewCluster>) -> String {
+        let best = self.best;
+        let survivors: Vec<Value> = self
+            .survivors
+            .iter()
+            .map(|survivor| {
+                json!({
+                    "directory": survivor.path.display().to_string(),
+                    "node": survivor.node.to_string(),
+                    "last": survivor.last.version.to_string(),
+                    "applied": survivor.applied.version.to_string(),
+                    "log_lost": survivor.log_lost,
+                    "state_damaged": survivor.state_doubt,
+                    "best": std::ptr::eq(survivor, best),
+                })
+            })
+            .collect();
+        let latest = self.latest();
+        let lost_after = (!self.loses_nothing()).then(|| best.last.version.to_string());
+        let (users, roles) = self.users_and_roles().unwrap_or_default();
+        json!({
+            "old_cluster": best.cluster.to_string(),
+            "survivors": survivors,
+            "voters": latest.voters.len(),
+            "voters_present": self.present(latest),
+            "kept_to": best.last.version.to_string(),
+            "committed_to": best.applied.version.to_string(),
+            "may_be_lost_after": lost_after,
+            "users": users,
+            "roles": roles,
+            "bump": self.bump.to_string(),
+            "made": made.map(NewCluster::json),
+        })
+        .to_string()
+    }
+}
