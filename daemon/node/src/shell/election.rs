@@ -4,18 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvd_election::{AllocateEpochError, Coordinator, EnrolPolicy, Event, SessionState};
+use kvd_election::{Coordinator, EnrolPolicy, Event, SessionState};
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
-use tokio::sync::mpsc::UnboundedSender;
 
 use super::catch_up::CatchUpDeadline;
+use super::errands::Errand;
 use crate::peers::Mesh;
-use crate::shared::{CONNECTED, Done, Node};
-
-/// The timeout for allocating an epoch or resigning, unless ZooKeeper is known to be slow.
-const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::shared::{CONNECTED, Node};
 
 /// After this time without a leader, the node with the lowest znode takes over, even without another event
 /// from ZooKeeper.
@@ -23,9 +20,6 @@ const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A leader that is re-elected within this time after stepping down for a full disk stays leader.
 const RESIGN_COOLDOWN: Duration = Duration::from_secs(60);
-
-/// The pause before a request that ZooKeeper did not execute is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// After all sessions were lost, a leader that was heard within this time may enrol first.
 const INCUMBENT_SILENCE: Duration = Duration::from_secs(1);
@@ -44,7 +38,8 @@ pub(super) enum ElectionAction {
 pub(super) struct Election {
     node: Arc<Node>,
     coordinator: Coordinator,
-    done: UnboundedSender<Done>,
+    /// The requests to ZooKeeper that the owner has yet to start.
+    errands: Vec<Errand>,
     /// How long the others wait for the current leader to enrol.
     grace: Duration,
     /// Whether our znode is the lowest.
@@ -68,17 +63,12 @@ pub(super) struct Election {
 }
 
 impl Election {
-    pub(super) fn new(
-        node: Arc<Node>,
-        coordinator: Coordinator,
-        done: UnboundedSender<Done>,
-        session_timeout: Duration,
-    ) -> Self {
+    pub(super) fn new(node: Arc<Node>, coordinator: Coordinator, session_timeout: Duration) -> Self {
         let grace = session_timeout * 2;
         Self {
             node,
             coordinator,
-            done,
+            errands: Vec::new(),
             grace,
             is_lowest: false,
             allocating: false,
@@ -217,7 +207,7 @@ impl Election {
         if self.is_stuck(status, heard.is_some(), now) {
             let what = if self.is_lowest { "allocates no epoch" } else { "names another node" };
             tracing::warn!("there is no leader, and ZooKeeper {what}: renewing the session to verify that");
-            self.coordinator.renew_session();
+            self.errands.push(Errand::RenewSession);
         }
         // Without ZooKeeper, no other candidate could be elected.
         let limit = self.catch_up.tick(status, now, self.node.health.has_zookeeper())?;
@@ -312,81 +302,37 @@ impl Election {
         self.is_leaving() || status.damaged || status.stall.is_some() || self.defers_to_outside(status)
     }
 
-    /// Leaves the election permanently, so that a successor takes over at once.
-    pub(super) async fn withdraw(coordinator: Coordinator) {
-        if let Err(error) = coordinator.withdraw(ZOOKEEPER_TIMEOUT.min(Duration::from_secs(2))).await {
-            tracing::warn!("{error}");
-        }
-    }
-
     pub(super) const fn coordinator(&self) -> &Coordinator {
         &self.coordinator
     }
 
+    /// The requests to ZooKeeper that the calls so far have decided on.
+    pub(super) fn take_errands(&mut self) -> Vec<Errand> {
+        std::mem::take(&mut self.errands)
+    }
+
     fn allocate(&mut self, status: &Status) {
-        if std::mem::replace(&mut self.allocating, true) {
-            return;
+        if !std::mem::replace(&mut self.allocating, true) {
+            self.errands.push(Errand::Allocate { above: status.highest_seen.counter() });
         }
-        let (coordinator, done, above) =
-            (self.coordinator.clone(), self.done.clone(), status.highest_seen.counter());
-        self.node.tasks.spawn(async move {
-            let counter = match coordinator.allocate_epoch(above, ZOOKEEPER_TIMEOUT).await {
-                Ok(counter) => Some(counter),
-                Err(error) => {
-                    tracing::warn!("no epoch was allocated: {error}");
-                    if matches!(error, AllocateEpochError::Outdated(_)) {
-                        coordinator.renew_session();
-                    }
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                    None
-                }
-            };
-            let _ = done.send(Done::Epoch(counter));
-        });
     }
 
     /// A majority no longer hears `leader`. If this node is the next in line, it deletes the leader's znode.
     fn depose(&mut self, leader: NodeId) {
         let Some(address) = self.node.topology.address_of(leader) else { return };
-        if self.is_lowest || !self.node.health.has_zookeeper() || std::mem::replace(&mut self.deposing, true)
+        if !self.is_lowest && self.node.health.has_zookeeper() && !std::mem::replace(&mut self.deposing, true)
         {
-            return;
+            self.errands.push(Errand::Depose(address));
         }
-        let (node, coordinator, done) = (Arc::clone(&self.node), self.coordinator.clone(), self.done.clone());
-        self.node.tasks.spawn(async move {
-            match coordinator.depose(address.clone(), ZOOKEEPER_TIMEOUT).await {
-                Ok(true) => {
-                    node.metrics.deposed();
-                    tracing::warn!(leader = address, "deposed the leader: a majority cannot reach it");
-                }
-                Ok(false) => {}
-                Err(error) => tracing::warn!(leader = address, "cannot depose the leader: {error}"),
-            }
-            let _ = done.send(Done::Deposed);
-        });
     }
 
     fn resign(&mut self) {
         let has_znode = self.is_lowest || self.is_leaving();
-        if !has_znode || std::mem::replace(&mut self.resigning, true) {
-            return;
+        if has_znode && !std::mem::replace(&mut self.resigning, true) {
+            self.errands.push(Errand::Resign);
         }
-        let (coordinator, done) = (self.coordinator.clone(), self.done.clone());
-        self.node.tasks.spawn(async move {
-            let resigned = coordinator.resign(ZOOKEEPER_TIMEOUT).await;
-            match &resigned {
-                Ok(()) => tracing::info!("resigned from the election"),
-                Err(error) => {
-                    tracing::warn!("cannot resign yet: {error}");
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-            }
-            let _ = done.send(Done::Resigned(resigned.is_ok()));
-        });
     }
-}
 
-impl Election {
     /// The name of a session's state, for display.
     pub(super) const fn session_name(session: SessionState) -> &'static str {
         match session {

@@ -1,28 +1,44 @@
 use quorumkv_protocol::{EntryId, Epoch, Version};
 use quorumkv_replica::Membership;
 use tempfile::TempDir;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
 use crate::shared::for_tests;
 
-/// An election in which this node's znode is the lowest, and ZooKeeper does not answer.
-struct Seat {
-    election: Election,
-    done: UnboundedReceiver<Done>,
-    _directory: TempDir,
-}
+const ALLOCATE: Errand = Errand::Allocate { above: 0 };
 
-fn seat() -> Seat {
+/// An election that this node has won as the leader, so that it has nothing to do yet.
+fn elected() -> (Election, TempDir) {
     let directory = TempDir::new().expect("a directory");
     let (config, node) = (for_tests::config(directory.path()), for_tests::node(directory.path()));
     let of_coordination = kvd_election::Config::new(config.zookeeper, config.advertise);
     let (coordinator, _) = Coordinator::start(of_coordination, &node.tasks);
-    #[allow(clippy::disallowed_methods, reason = "a test sends a handful")]
-    let (done_in, done) = unbounded_channel();
-    let mut election = Election::new(node, coordinator, done_in, Duration::from_secs(1));
-    election.is_lowest = true;
-    Seat { election, done, _directory: directory }
+    let mut election = Election::new(node, coordinator, Duration::from_secs(1));
+    election.on_event(Event::Elected, &status(NodeRole::Leader));
+    assert_eq!(election.take_errands(), []);
+    (election, directory)
+}
+
+fn after(seconds: u64) -> Timestamp {
+    Timestamp::ZERO + Duration::from_secs(seconds)
+}
+
+fn errands_at(election: &mut Election, status: &Status, seconds: u64) -> Vec<Errand> {
+    election.tick(status, after(seconds));
+    election.take_errands()
+}
+
+/// Begins a resignation, and returns what follows its failure.
+fn after_failed_resignation(
+    election: &mut Election,
+    meanwhile: impl FnOnce(&mut Election),
+    role: NodeRole,
+) -> Vec<Errand> {
+    election.on_notice(&Notice::NotAVoter, &status(NodeRole::Follower));
+    assert_eq!(election.take_errands(), [Errand::Resign]);
+    meanwhile(election);
+    election.on_resigned(false, &status(role));
+    election.take_errands()
 }
 
 fn status(role: NodeRole) -> Status {
@@ -47,97 +63,94 @@ fn status(role: NodeRole) -> Status {
 
 #[tokio::test]
 async fn a_resignation_that_failed_is_repeated() {
-    let mut seat = seat();
-    seat.election.resign();
-    let event = seat.done.recv().await.expect("an outcome");
-    assert!(matches!(event, Done::Resigned(false)), "{event:?}");
-    seat.election.on_resigned(false, &status(NodeRole::Follower));
-    assert!(seat.election.resigning, "it was the last attempt");
-    seat.election.on_resigned(true, &status(NodeRole::Follower));
-    assert!(!seat.election.resigning, "it succeeded");
+    let (mut election, _directory) = elected();
+    assert_eq!(after_failed_resignation(&mut election, |_| {}, NodeRole::Follower), [Errand::Resign]);
+    election.on_resigned(true, &status(NodeRole::Follower));
+    assert_eq!(election.take_errands(), []);
 }
 
 #[tokio::test]
 async fn a_node_that_lost_its_place_or_leads_again_does_not_repeat_its_resignation() {
-    let mut seat = seat();
-    seat.election.resign();
-    seat.election.on_resigned(false, &status(NodeRole::Leader));
-    assert!(!seat.election.resigning, "it leads with this place");
-    seat.election.is_lowest = false;
-    seat.election.on_resigned(false, &status(NodeRole::Follower));
-    assert!(!seat.election.resigning, "there is no place to give up");
-    seat.election.is_lowest = true;
-    seat.election.node.stopping.cancel();
-    seat.election.on_resigned(false, &status(NodeRole::Follower));
-    assert!(!seat.election.resigning, "it withdraws instead");
+    let (mut election, _directory) = elected();
+    assert_eq!(
+        after_failed_resignation(&mut election, |_| {}, NodeRole::Leader),
+        [],
+        "it leads with this place"
+    );
+    let unseat =
+        |election: &mut Election| _ = election.on_event(Event::Unseated, &status(NodeRole::Follower));
+    assert_eq!(after_failed_resignation(&mut election, unseat, NodeRole::Follower), [], "it has no place");
+    election.on_event(Event::Elected, &status(NodeRole::Leader));
+    let stop = |election: &mut Election| election.node.stopping.cancel();
+    assert_eq!(after_failed_resignation(&mut election, stop, NodeRole::Follower), [], "it withdraws instead");
 }
 
 #[tokio::test]
 async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
-    let mut seat = seat();
-    let (follower, leader) = (status(NodeRole::Follower), status(NodeRole::Leader));
-    let election = &mut seat.election;
-    election.is_lowest = false;
-    let after = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
-    assert!(!election.is_stuck(&follower, false, after(100)), "without a session there is nothing to doubt");
+    let (election, _directory) = &mut elected();
+    let follower = status(NodeRole::Follower);
+    election.on_event(Event::Unseated, &follower);
+    assert_eq!(errands_at(election, &follower, 100), [], "without a session there is nothing to doubt");
     election.node.health.set_zookeeper(CONNECTED);
-    assert!(!election.is_stuck(&follower, false, after(103)));
-    assert!(
-        election.is_stuck(&follower, false, after(104)),
-        "two graces of two session timeouts of a second"
+    assert_eq!(errands_at(election, &follower, 103), []);
+    assert_eq!(errands_at(election, &follower, 104), [Errand::RenewSession], "after four session timeouts");
+    assert_eq!(errands_at(election, &follower, 107), [], "it has begun anew just now");
+    let led = Status { leader: Some(NodeId::new(2)), leader_heard: after(107), ..status(NodeRole::Follower) };
+    assert_eq!(errands_at(election, &led, 107), []);
+    assert_eq!(errands_at(election, &follower, 110), [], "it has heard a leader");
+    assert_eq!(errands_at(election, &status(NodeRole::Leader), 200), []);
+    election.on_event(Event::Elected, &follower);
+    assert_eq!(errands_at(election, &status(NodeRole::Contender), 300), [ALLOCATE]);
+    assert_eq!(
+        errands_at(election, &follower, 304),
+        [Errand::RenewSession],
+        "it is first, and gets no epoch"
     );
-    assert!(!election.is_stuck(&follower, false, after(107)), "it has begun anew just now");
-    assert!(!election.is_stuck(&follower, true, after(107)), "it hears a leader");
-    assert!(!election.is_stuck(&follower, false, after(110)));
-    assert!(!election.is_stuck(&leader, false, after(200)), "it leads");
-    election.is_lowest = true;
-    assert!(!election.is_stuck(&status(NodeRole::Contender), false, after(300)), "it has an epoch");
-    assert!(election.is_stuck(&follower, false, after(304)), "it is first itself, and gets no epoch");
 }
 
 #[tokio::test]
 async fn neither_a_slow_start_nor_the_wait_before_its_election_costs_a_node_its_session() {
-    let (mut seat, follower) = (seat(), status(NodeRole::Follower));
-    let after = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
-    seat.election.node.health.set_zookeeper(CONNECTED);
-    assert!(!seat.election.is_stuck(&follower, false, after(30)));
-    seat.election.on_event(Event::Elected, &follower);
-    assert!(!seat.election.is_stuck(&follower, false, after(34)));
-    assert!(seat.election.is_stuck(&follower, false, after(38)));
+    let (election, _directory) = &mut elected();
+    let follower = status(NodeRole::Follower);
+    election.on_event(Event::Unseated, &follower);
+    election.node.health.set_zookeeper(CONNECTED);
+    assert_eq!(errands_at(election, &follower, 30), []);
+    election.on_event(Event::Elected, &follower);
+    assert_eq!(errands_at(election, &follower, 34), [ALLOCATE]);
+    assert_eq!(errands_at(election, &follower, 38), [Errand::RenewSession]);
 }
 
 #[tokio::test]
 async fn a_leader_that_hands_over_keeps_resigning_until_that_is_called_off() {
-    let mut seat = seat();
-    for is_wanted in [true, false] {
-        seat.election.hand_over(is_wanted);
-        seat.election.on_resigned(false, &status(NodeRole::Leader));
-        assert_eq!(seat.election.resigning, is_wanted);
+    let (mut election, _directory) = elected();
+    for (is_wanted, errands) in [(true, &[Errand::Resign, Errand::Resign][..]), (false, &[])] {
+        election.hand_over(is_wanted);
+        election.on_resigned(false, &status(NodeRole::Leader));
+        assert_eq!(election.take_errands(), errands);
     }
 }
 
 #[tokio::test]
 async fn a_stalled_node_declines_its_election() {
-    let mut seat = seat();
+    let (mut election, _directory) = elected();
     let stalled = Status { stall: Some(quorumkv_replica::Stall::Log), ..status(NodeRole::Follower) };
-    seat.election.on_event(Event::Elected, &stalled);
-    assert!(seat.election.resigning && !seat.election.allocating);
+    election.on_event(Event::Elected, &stalled);
+    assert_eq!(election.take_errands(), [Errand::Resign]);
 }
 
 #[tokio::test]
-async fn a_candidate_that_does_not_catch_up_yields_and_gets_more_time_at_its_next_turn() {
-    let mut seat = seat();
-    let election = &mut seat.election;
+async fn a_candidate_that_does_not_catch_up_yields_and_gets_more_time_at_its_next_attempt() {
+    let (election, _directory) = &mut elected();
     let syncing = status(NodeRole::Contender);
     let fetching = Status { restoring: true, ..status(NodeRole::Contender) };
     let yields = |election: &mut Election, status: &Status, seconds| {
-        election.tick(status, Timestamp::ZERO + Duration::from_secs(seconds))
-            == Some(ElectionAction::StepDown)
+        election.tick(status, after(seconds)) == Some(ElectionAction::StepDown)
     };
     assert!(!yields(election, &fetching, 0) && !yields(election, &fetching, 9), "no other could be elected");
     election.node.health.set_zookeeper(CONNECTED);
     assert!(!yields(election, &fetching, 10) && !yields(election, &fetching, 12));
-    assert!(yields(election, &fetching, 13) && election.resigning);
+    assert!(yields(election, &fetching, 13));
+    assert_eq!(election.take_errands(), [Errand::Resign]);
 
     assert!(!yields(election, &fetching, 20) && !yields(election, &fetching, 25));
     assert!(!yields(election, &syncing, 26), "it has all entries");

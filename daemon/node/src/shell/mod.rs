@@ -7,6 +7,7 @@ mod client_urls;
 mod conversion;
 mod diskless;
 mod election;
+mod errands;
 mod error;
 mod founding;
 mod inbox;

@@ -30,6 +30,7 @@ use super::address;
 use super::bootstrap;
 use super::conversion::Conversion;
 use super::election::Election;
+use super::errands;
 use super::error::RunError;
 use super::inbox::Inbox;
 use super::listeners::Listeners;
@@ -223,7 +224,7 @@ impl Start {
             Continue(membership) => membership,
             Break(end) => {
                 self.node.stopping.cancel();
-                Election::withdraw(coordinator).await;
+                errands::withdraw(coordinator).await;
                 return self.end(log, None).await.map(|()| end);
             }
         };
@@ -240,7 +241,7 @@ impl Start {
         let (mirror, mirroring) = Mirror::new(cluster, coordinator.clone());
         let mut owner = self.owner(log, recovered, applier, coordinator.clone(), mirror, cluster);
         if let Some(stopped) = self.preflight(&mut owner, &coordinator, &mut election).await {
-            Election::withdraw(coordinator).await;
+            errands::withdraw(coordinator).await;
             let Owner { log, applier, .. } = owner;
             self.end(log, Some(applier)).await?;
             return stopped;
@@ -260,7 +261,7 @@ impl Start {
         let outdated_signal = self.outdated_signal.clone();
         let Stopped { log, applier, removed } = owner.run(Sources { peers, events, done, election }).await;
         if outdated_signal.is_cancelled() {
-            Election::withdraw(leaving).await;
+            errands::withdraw(leaving).await;
         }
         if removed.is_some()
             && let Err(error) = self.data_dir.mark_removed()
@@ -364,7 +365,7 @@ impl Start {
             snapshots: snapshots.clone(),
             pending: Pending::new(Arc::clone(node)),
             prefetcher: Prefetcher::new(Arc::clone(node), warm_leases),
-            election: Election::new(Arc::clone(node), coordinator, self.done.clone(), session_timeout)
+            election: Election::new(Arc::clone(node), coordinator, session_timeout)
                 .with_mesh(self.mesh.clone()),
             takeover: Stopwatch::default(),
             cluster,

@@ -69,6 +69,9 @@ impl Owner {
             }
             actions.extend(self.election.on_notice(&notice, status));
         }
+        for errand in self.election.take_errands() {
+            errand.start(&self.node, self.election.coordinator(), &self.done);
+        }
         (applied, actions)
     }
 

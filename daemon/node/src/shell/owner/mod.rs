@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::damage_reports::DamageReports;
 pub(super) use self::long_steps::LongSteps;
 use super::election::{Election, ElectionAction};
+use super::errands;
 use super::inbox::{BATCH, Inbox};
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
@@ -149,7 +150,7 @@ impl Owner {
                         if let Some(counter) = counter {
                             counter.advance().await;
                         }
-                        Election::withdraw(coordinator).await;
+                        errands::withdraw(coordinator).await;
                     });
                 }
             }
