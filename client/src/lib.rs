@@ -56,7 +56,6 @@
 
 pub mod access;
 mod attempts;
-mod backoff;
 mod claims;
 mod client;
 mod connection;

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use quorumkv_net::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
-use crate::backoff::Backoff;
 use crate::connection::{Connection, ExchangeError};
 use crate::connection_task::ConnectionTask;
 use crate::context::Context;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumkv_net::Backoff;
 use quorumkv_protocol::Response;
 use tokio::time::{Instant, sleep_until};
 
-use crate::backoff::Backoff;
 use crate::connection::{Connection, ExchangeError, WaitLimits};
 use crate::endpoint::Endpoint;
 use crate::error::ConnectionError;

@@ -8,6 +8,7 @@ use quorumkv_client::{
     Certainty, Client, ErrorCode, Outcome, ReadError, RequestError, ScanOptions, Scanned, Write, WriteError,
     Written,
 };
+use quorumkv_net::Backoff;
 use quorumkv_records::lines::Record;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -24,14 +25,18 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// this waits out transient failures, such as a lost quorum.
 pub(crate) struct Retries {
     deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
     /// The least time for an attempt. One that times out would hide why the earlier ones have failed.
     margin: Duration,
 }
 
 impl Retries {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { deadline: Instant::now() + timeout, pause: FIRST_PAUSE, margin: MAX_PAUSE.min(timeout / 4) }
+        Self {
+            deadline: Instant::now() + timeout,
+            backoff: Backoff::new(FIRST_PAUSE, MAX_PAUSE),
+            margin: MAX_PAUSE.min(timeout / 4),
+        }
     }
 
     pub(crate) fn left(&self) -> Duration {
@@ -40,11 +45,11 @@ impl Retries {
 
     /// Waits before the next attempt. Returns false if there is no time for one.
     pub(crate) async fn wait_for_next(&mut self) -> bool {
-        if self.left() <= self.pause + self.margin {
+        let pause = self.backoff.pause();
+        if self.left() <= pause + self.margin {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(MAX_PAUSE);
+        sleep(pause).await;
         // A busy machine oversleeps.
         self.left() >= self.margin
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
+use quorumkv_net::Backoff;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::watch::{WatchFilter, WatchRequest, WatchResponse};
 use tokio::sync::Notify;
@@ -15,7 +16,6 @@ use tracing::debug;
 
 use super::connection::{Transfer, WatchConnection, unreachable};
 use super::table::{Handle, Table};
-use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::context::Context;
 use crate::endpoint::Endpoint;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_etcd::status::Status;
+use quorumkv_net::Backoff;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
@@ -48,23 +49,23 @@ pub(super) struct OpenWrite<'a> {
 pub(super) type Attempt = Result<Response, Failure>;
 
 /// Exponential backoff within a deadline.
-pub(super) struct Backoff {
-    pause: Duration,
+pub(super) struct Retries {
+    backoff: Backoff,
     deadline: Instant,
 }
 
-impl Backoff {
+impl Retries {
     pub(super) const fn until(deadline: Instant) -> Self {
-        Self { pause: MIN_BACKOFF, deadline }
+        Self { backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF), deadline }
     }
 
     /// Pauses before a retry. Returns false at once if no time would be left for that.
     pub(super) async fn pause(&mut self) -> bool {
-        if Instant::now() + self.pause >= self.deadline {
+        let pause = self.backoff.pause();
+        if Instant::now() + pause >= self.deadline {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+        sleep(pause).await;
         true
     }
 }
@@ -124,7 +125,7 @@ impl LeaderClient {
         if let Err(reason) = write.command.validate() {
             return Ok(Err(reason));
         }
-        let (mut backoff, mut certainty) = (Backoff::until(write.deadline), Certainty::NotApplied);
+        let (mut retries, mut certainty) = (Retries::until(write.deadline), Certainty::NotApplied);
         loop {
             let attempt = if let Some(attempt) = first.take() {
                 *attempt
@@ -157,7 +158,7 @@ impl LeaderClient {
                     (failure.into(), is_retriable)
                 }
             };
-            if !is_retriable || !backoff.pause().await {
+            if !is_retriable || !retries.pause().await {
                 return Err(if certainty == Certainty::Unknown { Status::OUTCOME_UNKNOWN } else { status });
             }
         }
@@ -171,13 +172,13 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Result<LeaseAnswer, Status> {
         query.validate()?;
-        let mut backoff = Backoff::until(deadline);
+        let mut retries = Retries::until(deadline);
         loop {
             match self.send(LeaderOperation::Lease(query.clone()), actor.clone(), deadline).await {
                 Ok(Response::Lease(answer)) => return Ok(answer),
                 Ok(Response::Rejected { reason, .. }) => return Err(reason.into()),
                 Ok(_) => return Err(Status::UNHEALTHY),
-                Err(failure) if failure.code.is_transient() && backoff.pause().await => {}
+                Err(failure) if failure.code.is_transient() && retries.pause().await => {}
                 Err(failure) => return Err(failure.into()),
             }
         }

@@ -7,7 +7,7 @@ use quorumkv_etcd::status::Status;
 use tokio::time::sleep;
 
 use super::batcher::BatchHandler;
-use super::leader_client::Backoff;
+use super::leader_client::Retries;
 use crate::shared::Node;
 use crate::watch::Hub;
 
@@ -28,12 +28,12 @@ impl Quorum {
     /// Passes a read barrier, retrying through a takeover.
     pub(super) async fn catch_up(&self, deadline: Instant) -> Result<(), Status> {
         let pass = async {
-            let mut backoff = Backoff::until(deadline);
+            let mut retries = Retries::until(deadline);
             loop {
                 let Err(failure) = self.node.freshness.barrier(deadline).await else { return Ok(()) };
                 if !failure.code.is_transient()
                     || self.node.availability.is_quarantined()
-                    || !backoff.pause().await
+                    || !retries.pause().await
                 {
                     return Err(failure.into());
                 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use quorumkv_links::frames::{self, ConnectionError, HELLO_TIMEOUT, Writer};
+use quorumkv_net::Backoff;
 use quorumkv_protocol::hello::Hello;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -100,11 +101,12 @@ impl Mesh {
 
     /// Keeps a connection to an address open until `end` is cancelled.
     async fn dial(self: Arc<Self>, address: String, end: CancellationToken) {
-        let (mut pause, mut last_peer) = (MIN_BACKOFF, None);
+        let (mut backoff, mut last_peer) = (Backoff::new(MIN_BACKOFF, MAX_BACKOFF), None);
         while let Some(opened) = end.run_until_cancelled(self.open(&address)).await {
             match opened {
                 Ok((link, first)) => {
-                    (pause, last_peer) = (MIN_BACKOFF, first.announcement().map(|peer| peer.node));
+                    backoff.reset();
+                    last_peer = first.announcement().map(|peer| peer.node);
                     self.serve(link, Some((&address, first)), &end).await;
                 }
                 Err(contact) => {
@@ -115,8 +117,7 @@ impl Mesh {
                     self.shared.lock().contacts.insert(address.clone(), contact);
                 }
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            sleep(backoff.pause()).await;
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use kvd_data_dir::decode_membership;
 use kvd_election::Coordinator;
 use quorumkv_links::frames::{self, ConnectionError};
+use quorumkv_net::Backoff;
 use quorumkv_protocol::client::Members;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};
@@ -60,7 +61,7 @@ pub(super) async fn run(
     coordinator: Coordinator,
     claimed: Arc<OnceLock<NodeId>>,
 ) {
-    let (mut logged, mut open_claim, mut pause) = (None, None, FIRST_PAUSE);
+    let (mut logged, mut open_claim, mut backoff) = (None, None, Backoff::new(FIRST_PAUSE, PAUSE));
     while !node.topology.configurations().is_settled(node.id) {
         let outcome = attempt(&node, cluster, &coordinator, &mut open_claim).await;
         let is_known = node.topology.configurations().member(node.id).is_some()
@@ -95,8 +96,7 @@ pub(super) async fn run(
             None
         });
         logged = Some(outcome);
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE);
+        sleep(backoff.pause()).await;
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use quorumkv_net::Backoff;
 use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
@@ -144,7 +145,7 @@ impl<E: OwnerEvent<P>, P: Payload> Links<E, P> {
 async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterId, member: Member) {
     let hello = Hello::new(Some(cluster), Role::Peer { node: peers.me });
     let (events, traffic) = (&peers.events, peers.routes.traffic.with(member.node));
-    let mut pause = MIN_BACKOFF;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     let mut reported = None;
     loop {
         match peers.address_book.reach(&member, |member| open(&peers.dialer, &hello, member)).await {
@@ -152,7 +153,8 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
                 reader.set_limit(LARGE_FRAME_LIMIT, None);
                 reader.notify(report_liveness(member.node, events.clone()));
                 tracing::info!(peer = %member.node, address = member.address, "connected");
-                (pause, reported) = (MIN_BACKOFF, None);
+                backoff.reset();
+                reported = None;
                 let (connection, messages) = peers.routes.connect(member.node);
                 for event in [PeerEvent::Protocol { node: member.node, protocol }, PeerEvent::Up(member.node)]
                 {
@@ -183,9 +185,7 @@ async fn run<E: OwnerEvent<P>, P: Payload>(peers: Peers<E, P>, cluster: ClusterI
                 }
             }
         }
-        // Jitter keeps nodes that disconnected together from retrying together.
-        sleep(pause.mul_f64(0.5 + rand::random::<f64>())).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        sleep(backoff.pause()).await;
     }
 }
 

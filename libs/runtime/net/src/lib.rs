@@ -4,6 +4,7 @@
 //! once. If a lookup fails or is slow, the addresses that the name last had are used. One cache serves the
 //! whole process; a server keeps it over a restart with [`persist_in`].
 
+mod backoff;
 mod file;
 #[cfg(test)]
 mod fuzz;
@@ -20,6 +21,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+
+pub use backoff::Backoff;
 
 use race::connect_to_any;
 use relocation::connect_to_new_address;

@@ -10,7 +10,7 @@ use quorumkv_protocol::{Certainty, NodeId, Response, Version};
 use tokio::time::{timeout, timeout_at};
 
 use super::{NodeCluster, is_listed_as_learner};
-use crate::etcd::leader_client::Backoff;
+use crate::etcd::leader_client::Retries;
 use crate::shared::unstarted::{Intent, PeerUrls, overlap};
 use crate::shared::{Event, LeaderOperation, Leadership, change_request};
 
@@ -26,9 +26,9 @@ impl NodeCluster {
     ) -> Result<u64, Status> {
         let (id, change) = translate(change)?;
         // Unlike a read, a change is not repeated at another node, so it waits through a slow election.
-        let mut backoff = Backoff::until(deadline);
+        let mut retries = Retries::until(deadline);
         while let Err(status) = self.store.quorum().catch_up(deadline).await {
-            if status != Status::NO_LEADER || !backoff.pause().await {
+            if status != Status::NO_LEADER || !retries.pause().await {
                 return Err(status);
             }
         }
@@ -45,10 +45,10 @@ impl NodeCluster {
             committed = self.commit(&change, &actor, deadline) => committed?,
         };
         // The response lists this node's members. The change is committed even if they do not show it in time.
-        let mut backoff = Backoff::until(deadline);
+        let mut retries = Retries::until(deadline);
         while topology.configurations().latest.id.version < version
             && change != Change::Remove(node.id)
-            && backoff.pause().await
+            && retries.pause().await
         {}
         Ok(id.get())
     }
@@ -78,7 +78,7 @@ impl NodeCluster {
     /// Repeats one request until it is decided. Returns the version of its entry; zero if it needs none.
     async fn commit(&self, change: &Change, actor: &Actor, deadline: Instant) -> Result<Version, Status> {
         let request = change_request(change.clone(), self.node.freshness.committed());
-        let (mut backoff, mut is_uncertain) = (Backoff::until(deadline), false);
+        let (mut retries, mut is_uncertain) = (Retries::until(deadline), false);
         loop {
             let operation = LeaderOperation::Change { request: request.clone(), dry_run: false };
             let (status, is_retriable) =
@@ -101,7 +101,7 @@ impl NodeCluster {
                         (failure.into(), is_retriable)
                     }
                 };
-            if !is_retriable || !backoff.pause().await {
+            if !is_retriable || !retries.pause().await {
                 return Err(if is_uncertain { Status::OUTCOME_UNKNOWN } else { status });
             }
         }
@@ -129,9 +129,9 @@ impl NodeCluster {
                 }
             }
             // A node follows its successor before that has established its epoch.
-            let mut backoff = Backoff::until(deadline);
+            let mut retries = Retries::until(deadline);
             while node.state().applied().epoch.node() != target {
-                if !backoff.pause().await {
+                if !retries.pause().await {
                     return Err(Status::TRANSFER_TIMED_OUT);
                 }
             }
