@@ -245,7 +245,7 @@ impl Maintenance {
         // restored would fall behind again during each further one.
         let (state_bytes, free_bytes) = self.node.metrics.state_and_free_bytes();
         let wanted = if self.snapshots.is_restoring() { u64::MAX } else { state_bytes };
-        log.allow_for_restores(wanted.min(free_bytes.saturating_sub(self.min_free_bytes)));
+        log.allow_for_restores(wanted, free_bytes.saturating_sub(self.min_free_bytes));
         let base = log.trim(persisted, needed, damaged.map(|damaged| damaged.sequence));
         if damaged.is_some_and(|damaged| log.first_segment() > damaged.sequence) {
             self.damaged = None;

@@ -64,6 +64,7 @@ pub struct LogWriter<P = Mutation> {
     retain_bytes: u64,
     /// See [`allow_for_restores`](Self::allow_for_restores).
     restore_bytes: u64,
+    spare_bytes: u64,
     on_failure: OnFailure,
     /// Whether the log has failed. It gets no more batches then.
     failed: bool,
@@ -183,6 +184,7 @@ impl<P: Payload> LogWriter<P> {
             waiting,
             retain_bytes,
             restore_bytes: 0,
+            spare_bytes: u64::MAX,
             on_failure,
             failed: false,
             saves_space: false,
@@ -300,9 +302,10 @@ impl<P: Payload> LogWriter<P> {
     }
 
     /// Lets the log grow to this size for a replica that is being restored, if that is more than usual. Copying a
-    /// large state takes long, and the log has to hold all that is written meanwhile.
-    pub const fn allow_for_restores(&mut self, bytes: u64) {
-        self.restore_bytes = bytes;
+    /// large state takes long, and the log has to hold all that is written meanwhile. No replica makes the log larger
+    /// than the `spare` space of the disk, so a replica that lags never stops the writes.
+    pub const fn allow_for_restores(&mut self, bytes: u64, spare: u64) {
+        (self.restore_bytes, self.spare_bytes) = (bytes, spare);
     }
 
     /// Whether the log is so long that it pays to persist the state and trim the log. That is costly, because
@@ -329,8 +332,8 @@ impl<P: Payload> LogWriter<P> {
         let retained = if self.saves_space { 0 } else { retain_bytes };
         let below = (reader.highest_beyond(retained) + 1).min(persisted.version.get() + 1);
         let allowed = if self.saves_space || self.writer.lacks_space() { 0 } else { self.restore_bytes };
-        let needed =
-            needed.filter(|_| reader.bytes() < retain_bytes.saturating_mul(RESTORE_FACTOR).max(allowed));
+        let most = retain_bytes.saturating_mul(RESTORE_FACTOR).max(allowed).min(self.spare_bytes);
+        let needed = needed.filter(|_| reader.bytes() < most);
         let below = needed.map_or(below, |needed| below.min(needed.get() + 1));
         let below = damaged.map_or(below, |damaged| {
             below.max(reader.highest_upto(damaged) + 1).min(persisted.version.get() + 1)
