@@ -81,8 +81,8 @@ impl CommandLine {
         let mut kinds = Kind::all(coordination);
         if self.upgrade_from.is_some() {
             kinds.extend([Kind::Upgrade, Kind::Downgrade]);
-        } else if self.full_speed {
-            // An earlier release has no tables.
+        }
+        if self.full_speed {
             kinds.push(Kind::CorruptState);
         }
         if let Some(kind) = self.only.iter().find(|kind| !kinds.contains(kind)) {

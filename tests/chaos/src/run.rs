@@ -1,6 +1,5 @@
 //! A run: bursts of faults, a quiet period after each, and a final check.
 
-mod earlier;
 mod scheduler;
 mod transactional;
 

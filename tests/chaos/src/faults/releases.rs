@@ -7,7 +7,7 @@ use super::context::Context;
 use super::structure::wipe_with;
 use crate::testbed::Release;
 
-/// Restarts a node of the earlier release with the current one. Other faults may hit the conversion of its state.
+/// Restarts a node of the earlier release with the current one.
 pub(super) async fn upgrade(context: &Context) -> Result<FaultOutcome> {
     let (mut nodes, mut rng) = (context.cluster.members(), context.rng());
     nodes.retain(|&number| context.cluster.node(number).release() == Release::Earlier);
@@ -23,5 +23,11 @@ pub(super) async fn upgrade(context: &Context) -> Result<FaultOutcome> {
 
 /// Starts the earlier release on an empty disk, which the others restore.
 pub(super) async fn downgrade(context: &Context) -> Result<FaultOutcome> {
+    let members = context.cluster.members();
+    let earlier = members.iter().filter(|&&number| context.cluster.node(number).release() == Release::Earlier);
+    // The last upgrade enables the new protocol version, and other faults may be upgrading a minority now.
+    if earlier.count() < (members.len() / 2).max(1) {
+        return Ok(FaultOutcome::Skipped("the cluster may have enabled its new protocol version"));
+    }
     wipe_with(context, |node| node.install(Release::Earlier)).await
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use super::{Options, earlier, serves};
+use super::{Options, serves};
 use crate::cluster::Cluster;
 use crate::diagnosis;
 use crate::faults::{Context, FaultOutcome, Kind, Log, Plan, Record, Schedule};
@@ -224,10 +224,7 @@ impl Scheduler {
 
     async fn check_serving(&mut self) {
         let begun = Instant::now();
-        let recovery = async {
-            earlier::wait_for_space(&self.cluster).await?;
-            serves(&self.cluster, SERVING).await
-        };
+        let recovery = serves(&self.cluster, SERVING);
         match recovery.await {
             Ok(()) => {
                 let took = begun.elapsed();

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of each step before the first fault and after the last.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Sets the cluster's history, which also enables protocol version 4 while all members are up.
+/// Sets the cluster's history.
 pub(crate) async fn set_history(cluster: &Cluster, options: &Options) -> Result<()> {
     let client = cluster.client("settings", TIMEOUT)?;
     let set = async || match options.keeps_history {
