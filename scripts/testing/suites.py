@@ -54,10 +54,11 @@ def is_customised() -> bool:
 
 def load_suites() -> list[Suite]:
     table = tomllib.loads((ROOT / "scripts/suites.toml").read_text())
-    return [
-        Suite(name, **own | {key: common + own.get(key, []) for key, common in table["common"].items()})
-        for name, own in table["suites"].items()
-    ]
+    suites = []
+    for name, own in table["suites"].items():
+        shared = table["common"] if own.pop("common", True) else {}
+        suites.append(Suite(name, **own | {key: common + own.get(key, []) for key, common in shared.items()}))
+    return suites
 
 
 @cache

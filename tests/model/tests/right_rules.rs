@@ -33,38 +33,45 @@ fn holds(config: Config) {
 }
 
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn three_nodes_two_epochs_two_writes() {
     holds(Config::new(3, 2, 2));
 }
 
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn reads_that_continue_after_a_conflict() {
     holds(Config { reads: Reads::Contested, ..Config::new(3, 2, 1) });
 }
 
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn three_epochs_without_reads() {
     holds(Config { reads: Reads::None, ..Config::new(3, 3, 2) });
 }
 
 /// The bounds in which the figure 8 of Raft's paper happens to writers and readers with wrong rules.
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn four_epochs_without_crashes() {
     holds(Config { start: Start::Established, crashes: false, ..Config::new(3, 4, 1) });
 }
 
 /// With four nodes a read quorum is more than what would meet every write quorum.
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn four_nodes_one_epoch() {
     holds(Config::new(4, 1, 2));
 }
 
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn four_nodes_a_second_epoch() {
     holds(Config { start: Start::Established, ..Config::new(4, 2, 1) });
 }
 
 #[test]
+#[ignore = "it concerns only the model: scripts/test model"]
 fn four_nodes_two_epochs_without_reads() {
     holds(Config { reads: Reads::None, ..Config::new(4, 2, 2) });
 }

@@ -41,6 +41,7 @@ macro_rules! bugs {
     ($check:ident; $($(#[$comment:meta])* $test:ident: $bug:ident in $config:expr,)+) => {$(
         $(#[$comment])*
         #[test]
+        #[ignore = "it concerns only the model: scripts/test model"]
         fn $test() {
             $check(Bug::$bug, $config);
         }
@@ -66,6 +67,7 @@ mod reads {
 
     /// Rule (b).
     #[test]
+    #[ignore = "it concerns only the model: scripts/test model"]
     fn fewer_answers_than_votes() {
         let config = Config { read_quorum: 2, ..Config::new(4, 1, 1) };
         fails("Nr < Nw", config, &[Violation::StaleRead, Violation::ReadLost]);
@@ -91,12 +93,14 @@ mod writes {
     }
 
     #[test]
+    #[ignore = "it concerns only the model: scripts/test model"]
     fn two_nodes_with_one_epoch() {
         let config = Config { bug: Some(Bug::SharedEpoch), reads: Reads::None, ..Config::new(3, 2, 1) };
         fails("SharedEpoch", config, &[Violation::TwoLeaders]);
     }
 
     #[test]
+    #[ignore = "it concerns only the model: scripts/test model"]
     fn half_of_the_nodes_for_a_quorum() {
         let config = Config { write_quorum: 2, reads: Reads::None, ..Config::new(4, 2, 1) };
         fails("Nw = N / 2", config, &[Violation::CommitsDiffer, Violation::AcknowledgedLost]);
