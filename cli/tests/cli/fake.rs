@@ -235,7 +235,7 @@ impl State {
         let (snapshot, after) = cursor.map_or((None, None), |cursor| (Some(cursor.snapshot), cursor.key));
         let response = self.answer(Request::ScanSnapshot { snapshot, prefix, after, limit: u32::MAX });
         let Response::SnapshotScanned(SnapshotPage { snapshot, page }) = response else {
-            return response.into();
+            return response;
         };
         let last = page.items.last().filter(|_| page.more);
         let next = last.map(|item| ExportCursor { snapshot, lease: None, key: Some(item.key.clone()) });
@@ -254,7 +254,7 @@ impl State {
         } else {
             self.answer(Request::Scan { prefix, after, limit: options.limit, consistency })
         };
-        let Response::Scanned(Scanned { items, more, at }) = response else { return response.into() };
+        let Response::Scanned(Scanned { items, more, at }) = response else { return response };
         let more = more && items.iter().all(|item| span.contains(&item.key));
         let item = |Item { key, value }| KeyValue {
             lease: key.starts_with(b"leased/").then_some(LeaseId::new(1)),

@@ -179,11 +179,7 @@ async fn a_session_counts_from_the_first_attempt_of_a_renewal() {
     let node = FakeNode::responding(move |request| {
         let mut seen = seen.lock().unwrap();
         seen.push(Instant::now());
-        if seen.len() < 4 {
-            Some(failed(ErrorCode::NotLeader, None).into())
-        } else {
-            renewed(request, 600_000)
-        }
+        if seen.len() < 4 { Some(failed(ErrorCode::NotLeader, None)) } else { renewed(request, 600_000) }
     })
     .await;
     let session = client(&[&node]).keep_alive(LeaseId::new(1)).await.unwrap();

@@ -56,7 +56,7 @@ async fn the_key_of_another_client_with_the_same_lease_is_neither_adopted_nor_de
 
 #[tokio::test]
 async fn sessions_of_one_client_with_the_same_lease_exclude_each_other() {
-    let (node, mut commands) = occupied(|| failed(ErrorCode::NotLeader, None).into()).await;
+    let (node, mut commands) = occupied(|| failed(ErrorCode::NotLeader, None)).await;
     let client = client(&[&node]);
     let (first, second) = (client.keep_alive(LEASE).await.unwrap(), client.keep_alive(LEASE).await.unwrap());
     let contender = tokio::spawn(async move { Lock::acquire(&first, "lock").await });
@@ -67,7 +67,7 @@ async fn sessions_of_one_client_with_the_same_lease_exclude_each_other() {
 
 #[tokio::test]
 async fn a_cancelled_put_is_followed_by_a_delete_whose_floor_expires_it() {
-    let (node, mut commands) = occupied(|| failed(ErrorCode::NotLeader, None).into()).await;
+    let (node, mut commands) = occupied(|| failed(ErrorCode::NotLeader, None)).await;
     let client = client(&[&node]);
     let session = client.keep_alive(LEASE).await.unwrap();
     // This write is never answered, and so holds the floor back.

@@ -38,10 +38,12 @@ impl Replacement {
         Ok(Self { target: target.to_owned(), _lock: lock(file, &path, target)? })
     }
 
+    /// The folder in which the new directory is built.
     pub fn path(&self) -> PathBuf {
         self.target.with_added_extension("staging")
     }
 
+    /// Removes what was built so far.
     pub fn clear(&self) -> Result<(), RecoverError> {
         remove(&self.path())
     }

@@ -18,10 +18,12 @@ pub struct Sizes {
 }
 
 impl Sizes {
+    /// Looks for keys that take more than `limit` bytes with their values.
     pub const fn above(limit: usize) -> Self {
         Self { limit, named: BTreeSet::new(), has_more: false, largest: 0 }
     }
 
+    /// Measures a key with its value.
     pub fn add(&mut self, item: &KeyValue) {
         let size = item.key.len() + item.value.len();
         if size > self.limit {
@@ -34,6 +36,7 @@ impl Sizes {
         }
     }
 
+    /// The warning about values above the limit, if there were any.
     pub fn warning(&self) -> Option<String> {
         let names = self.named.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         let more = if self.has_more { " and more" } else { "" };

@@ -23,7 +23,9 @@ const DATA: [&str; 2] = ["log", "state"];
 /// The command that fills a directory.
 #[derive(Clone, Copy, Debug)]
 pub enum Operation {
+    /// `kvd recover`
     Recover,
+    /// `kvd restore`
     Restore,
 }
 
@@ -172,14 +174,15 @@ impl Drop for Target {
     }
 }
 
-pub fn sync(directory: &Path) -> io::Result<()> {
+pub(crate) fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-pub fn unless_absent(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn unless_absent(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
+/// Turns an error into one that names the path.
 pub fn failed(path: &Path) -> impl FnOnce(io::Error) -> RecoverError + use<> {
     let path = path.display().to_string();
     move |error| RecoverError::Make(format!("{path}: {error}"))

@@ -11,24 +11,24 @@ use zookeeper_client::Client;
 use crate::proxy::Proxy;
 
 /// The timeout for expected events. A test that passes never reaches it.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A ZooKeeper, and a part of its tree that no other test uses, in this run or another.
-pub struct ValuePointer {
+pub(crate) struct ValuePointer {
     servers: String,
     /// Other servers for the nodes, each as `host:port,`.
-    pub before: String,
-    pub root: String,
-    pub session_timeout: Duration,
+    pub(crate) before: String,
+    pub(crate) root: String,
+    pub(crate) session_timeout: Duration,
     /// Forever, unless a test says otherwise: the watches must do it alone.
-    pub audit_interval: Duration,
+    pub(crate) audit_interval: Duration,
 }
 
 /// A session that a test with this timeout never sees expire.
-pub const LONG_SESSION: Duration = Duration::from_secs(60);
+pub(crate) const LONG_SESSION: Duration = Duration::from_secs(60);
 
 impl ValuePointer {
-    pub fn new(connect_string: &str, test: &str) -> Self {
+    pub(crate) fn new(connect_string: &str, test: &str) -> Self {
         let (servers, above) =
             connect_string.split_at(connect_string.find('/').unwrap_or(connect_string.len()));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock after 1970").as_nanos();
@@ -43,24 +43,24 @@ impl ValuePointer {
     }
 }
 
-pub struct Node {
-    pub coordinator: Coordinator,
-    pub proxy: Proxy,
-    pub address: HostPort,
+pub(crate) struct Node {
+    pub(crate) coordinator: Coordinator,
+    pub(crate) proxy: Proxy,
+    pub(crate) address: HostPort,
     events: mpsc::Receiver<Event>,
     tasks: Tasks,
 }
 
 impl Node {
     /// A node that contends, called 127.0.0.1:`port`.
-    pub async fn start(place: &ValuePointer, port: u16) -> Self {
+    pub(crate) async fn start(place: &ValuePointer, port: u16) -> Self {
         let node = Self::start_cut_off(place, port).await;
         node.proxy.restore();
         node
     }
 
     /// The same, without a connection until its proxy is restored.
-    pub async fn start_cut_off(place: &ValuePointer, port: u16) -> Self {
+    pub(crate) async fn start_cut_off(place: &ValuePointer, port: u16) -> Self {
         let proxy = Proxy::to(&place.servers).await.expect("open a proxy on loopback");
         proxy.cut();
         let address: HostPort = format!("127.0.0.1:{port}").parse().expect("an address");
@@ -77,12 +77,12 @@ impl Node {
     }
 
     /// The next event, whatever it is.
-    pub async fn event(&mut self) -> Event {
+    pub(crate) async fn event(&mut self) -> Event {
         timeout(WAIT_TIMEOUT, self.events.recv()).await.expect("an event in time").expect("the owner runs")
     }
 
     /// Skips events until the wanted one. Returns the skipped ones.
-    pub async fn until(&mut self, wanted: &Event) -> Vec<Event> {
+    pub(crate) async fn until(&mut self, wanted: &Event) -> Vec<Event> {
         let mut skipped = Vec::new();
         loop {
             match self.event().await {
@@ -93,7 +93,7 @@ impl Node {
     }
 
     /// Waits for a session; returns its id.
-    pub async fn until_connected(&mut self) -> i64 {
+    pub(crate) async fn until_connected(&mut self) -> i64 {
         loop {
             if let Event::Session(SessionState::Connected { session }) = self.event().await {
                 return session;
@@ -102,12 +102,12 @@ impl Node {
     }
 
     /// All that has been said and not been read.
-    pub fn events_so_far(&mut self) -> Vec<Event> {
+    pub(crate) fn events_so_far(&mut self) -> Vec<Event> {
         std::iter::from_fn(|| self.events.try_recv().ok()).collect()
     }
 
     /// Withdraws, and sees that no task is left.
-    pub async fn withdraw(mut self) {
+    pub(crate) async fn withdraw(mut self) {
         self.coordinator.withdraw(WAIT_TIMEOUT).await.expect("close the session");
         while self.events.recv().await.is_some() {}
         self.tasks.wait().await;
@@ -115,14 +115,14 @@ impl Node {
 }
 
 /// A client of the test itself, which sees the nodes' znodes.
-pub struct Observer {
-    pub client: Client,
-    pub place: ValuePointer,
+pub(crate) struct Observer {
+    pub(crate) client: Client,
+    pub(crate) place: ValuePointer,
 }
 
 impl Observer {
     /// Connects to the ZooKeeper of a test called `test`.
-    pub async fn connect(connect_string: &str, test: &str) -> Self {
+    pub(crate) async fn connect(connect_string: &str, test: &str) -> Self {
         let place = ValuePointer::new(connect_string, test);
         let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(&place.servers).await.expect("connect to the ZooKeeper of the test");
@@ -130,14 +130,14 @@ impl Observer {
     }
 
     /// Looks at the same place through a new session, of the same servers or of others.
-    pub async fn elsewhere(self, connect_string: &str) -> Self {
+    pub(crate) async fn elsewhere(self, connect_string: &str) -> Self {
         let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(connect_string).await.expect("connect to the ZooKeeper of the test");
         Self { client, ..self }
     }
 
     /// The client, once its server has all that the nodes have written: in an ensemble they may use another.
-    pub async fn synced(&self) -> &Client {
+    pub(crate) async fn synced(&self) -> &Client {
         self.client.sync("/").await.expect("sync with the leader of ZooKeeper");
         &self.client
     }
@@ -154,13 +154,13 @@ impl Observer {
     }
 
     /// The addresses in the election, by sequence.
-    pub async fn candidates(&self) -> Vec<String> {
+    pub(crate) async fn candidates(&self) -> Vec<String> {
         let names = self.znodes().await;
         names.iter().filter_map(|name| name.rsplit_once('_')).map(|(address, _)| address.to_owned()).collect()
     }
 
     /// Waits until exactly these nodes are in the election, in this order.
-    pub async fn until_candidates(&self, wanted: &[&Node]) {
+    pub(crate) async fn until_candidates(&self, wanted: &[&Node]) {
         let wanted: Vec<String> = wanted.iter().map(|node| node.address.to_string()).collect();
         let seen = async {
             while self.candidates().await != wanted {
@@ -173,7 +173,7 @@ impl Observer {
     }
 
     /// Full path of the lowest candidate.
-    pub async fn lowest(&self) -> String {
+    pub(crate) async fn lowest(&self) -> String {
         format!("{}/election/{}", self.place.root, self.znodes().await.first().expect("a contender"))
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 const UNDER_WAY: usize = 64;
 
 /// Forwards to one of the servers until it is cut, and again when it is restored. Ends with its owner.
-pub struct Proxy {
+pub(crate) struct Proxy {
     address: SocketAddr,
     open: watch::Sender<bool>,
     servers: watch::Sender<String>,
@@ -32,7 +32,7 @@ struct Link {
 
 impl Proxy {
     /// `servers` is `host:port[,host:port…]`.
-    pub async fn to(servers: &str) -> io::Result<Self> {
+    pub(crate) async fn to(servers: &str) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
         let (open, is_open) = watch::channel(true);
@@ -43,31 +43,31 @@ impl Proxy {
         Ok(Self { address, open, servers, link, _serving: serving })
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Closes every connection, and each new one as soon as it is made.
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.open.send_replace(false);
     }
 
     /// Forwards new connections to other servers.
-    pub fn retarget(&self, servers: &str) {
+    pub(crate) fn retarget(&self, servers: &str) {
         self.servers.send_replace(servers.to_owned());
     }
 
     /// From now on, a response takes this much longer.
-    pub fn slow_down(&self, round_trip: Duration) {
+    pub(crate) fn slow_down(&self, round_trip: Duration) {
         self.link.send_modify(|link| link.round_trip = round_trip);
     }
 
     /// From now on, replaces these bytes within a chunk.
-    pub fn rewrite<const N: usize>(&self, from: &'static [u8; N], to: &'static [u8; N]) {
+    pub(crate) fn rewrite<const N: usize>(&self, from: &'static [u8; N], to: &'static [u8; N]) {
         self.link.send_modify(|link| link.rewrite = Some((from, to)));
     }
 
-    pub fn restore(&self) {
+    pub(crate) fn restore(&self) {
         self.open.send_replace(true);
     }
 }

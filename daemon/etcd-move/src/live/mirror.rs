@@ -162,7 +162,7 @@ pub(super) async fn read_all(source: &mut Source, state: Option<&State>) -> Resu
             unfit += u64::from(!item::fits(&item));
             sizes.add(&item);
             // The scan continues, to name all of them.
-            loader.as_mut().filter(|_| unfit == 0).map_or(Ok(()), |loader| loader.add_key(item))
+            loader.as_mut().filter(|_| unfit == 0).map_or(Ok(()), |loader| Ok(loader.add_key(item)?))
         };
         match pages::scan(source, revision, load).await? {
             _ if unfit > 0 => return Err(EtcdError::Unfit(unfit).into()),

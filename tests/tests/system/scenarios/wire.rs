@@ -33,7 +33,7 @@ impl Connection {
     }
 
     pub(crate) async fn request(&mut self, request: Request) -> Result<Response> {
-        let request = RequestEnvelope { correlation: 1, timeout_ms: self.timeout_ms, body: request.into() };
+        let request = RequestEnvelope { correlation: 1, timeout_ms: self.timeout_ms, body: request };
         Ok(exchange::<ResponseEnvelope>(&mut self.stream, &request).await?.body)
     }
 

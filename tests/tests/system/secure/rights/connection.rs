@@ -54,7 +54,7 @@ impl Connection {
 
     /// `None` if the node has closed the connection.
     pub(super) async fn ask_if_open(&mut self, request: Request) -> Result<Option<Response>> {
-        let envelope = RequestEnvelope { correlation: 1, timeout_ms: 30_000, body: request.into() };
+        let envelope = RequestEnvelope { correlation: 1, timeout_ms: 30_000, body: request };
         if self.send(&envelope).await.is_err() {
             return Ok(None);
         }

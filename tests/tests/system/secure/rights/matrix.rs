@@ -123,14 +123,14 @@ fn reads(lease: LeaseId) -> Vec<(Abilities, Request)> {
 }
 
 fn writes(lease: LeaseId) -> Vec<(Abilities, Request)> {
-    let write = |write| Request::from(Request::Write(write_request(write)));
-    let steps = |steps: &[Step]| Request::from(command(transaction(steps)));
+    let write = |write| Request::Write(write_request(write));
+    let steps = |steps: &[Step]| command(transaction(steps));
     let put_step = |lease| Step::Put { key: KEY.into(), value: "v".into(), lease };
     let update = Step::Update { key: KEY.into(), value: Some("w".into()), lease: LeaseUpdate::Keep };
     let swap = Write::CompareAndSet { key: KEY.into(), expected: Version::ZERO, value: "v".into() };
     let unused = LeaseId::new(1000 + new_id().client.get());
     vec![
-        (WRITE, put(KEY).into()),
+        (WRITE, put(KEY)),
         (WRITE, write(Write::Delete { key: KEY.into() })),
         (READ | WRITE, write(swap)),
         (WRITE, steps(&[put_step(None)])),
@@ -138,11 +138,11 @@ fn writes(lease: LeaseId) -> Vec<(Abilities, Request)> {
         (READ | WRITE, steps(&[put_step(None), get_step()])),
         // The branch is not taken, and needs its right all the same.
         (READ | WRITE, steps(&[condition(1), put_step(None)])),
-        (USER, command(Command::Grant { lease: unused, ttl_ms: 600_000 }).into()),
+        (USER, command(Command::Grant { lease: unused, ttl_ms: 600_000 })),
         (USER, Request::Lease(LeaseQuery::List { from: lease, limit: 1 })),
         (WRITE, steps(&[put_step(Some(lease))])),
         (WRITE, Request::Lease(LeaseQuery::Renew { leases: vec![lease] })),
-        (WRITE, command(Command::Revoke { lease }).into()),
+        (WRITE, command(Command::Revoke { lease })),
         (WRITE, steps(&[Step::Delete { span: Span::prefix("app/") }])),
     ]
 }
@@ -162,14 +162,11 @@ fn others() -> Vec<(Abilities, Request)> {
         (CLIENT, Request::CommitTimes(Vec::new())),
         (MEMBERSHIP, Request::Change { request, dry_run: true }),
         (OPERATE, Request::Drain { undo: true }),
-        (OPERATE, command(Command::Compact { version: Version::new(1) }).into()),
-        (OPERATE, command(Command::SetHistory(Some(Retention::default()))).into()),
-        (ADMIN, scan(b"", None).into()),
+        (OPERATE, command(Command::Compact { version: Version::new(1) })),
+        (OPERATE, command(Command::SetHistory(Some(Retention::default())))),
+        (ADMIN, scan(b"", None)),
         (ADMIN, Request::ReadAccess { keeps_snapshot: false }),
-        (
-            ADMIN,
-            command(Command::Access(AccessChange { edits: vec![Edit::put(Version::ZERO, role)] })).into(),
-        ),
+        (ADMIN, command(Command::Access(AccessChange { edits: vec![Edit::put(Version::ZERO, role)] }))),
         (NOBODY, Request::As { user, request: inner }),
     ]
 }
