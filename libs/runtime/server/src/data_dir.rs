@@ -136,7 +136,7 @@ impl LockedDir {
             TryLockError::WouldBlock => DataDirError::Locked(path.to_owned()),
             TryLockError::Error(source) => io_error("lock", &lock_path)(source),
         })?;
-        // Release 0.1.0 created both with the default umask.
+        // The directories of release 0.1.0 have the default umask.
         let is_open = |path: &Path, bit: u32| fs::metadata(path).is_ok_and(|found| found.mode() & bit != 0);
         if is_open(path, 0o001) && is_open(&file, 0o004) {
             tracing::warn!("other accounts can read the data directory: run chmod 700 {}", path.display());
