@@ -6,10 +6,14 @@ use std::time::SystemTime;
 
 use quorumkv_protocol::membership::Configuration;
 
+use crate::RecoverError;
+use crate::bump;
+use crate::copy;
+use crate::membership_of;
 use crate::new::NewCluster;
+use crate::parse_address;
 use crate::replacement::{self, Replacement};
 use crate::survivor::Survivor;
-use crate::{RecoverError, bump, copy, membership_of, parse_address};
 
 /// Makes the node of a closed directory the only member of a new cluster. Does nothing if it has no cluster or is
 /// alone already, because the flag is often left on. `check_unconfigured` may refuse a node that knows no members.

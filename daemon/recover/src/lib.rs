@@ -35,7 +35,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use kvd_data_dir::{DataDir, DataDirError, Membership};
-use kvd_state::OpenStateError;
+use kvd_old_formats::ConversionError;
 use quorumkv_protocol::{ClusterId, Version};
 use quorumkv_records::backup::BackupError;
 use quorumkv_zookeeper::{HostPort, HostPortError};
@@ -83,7 +83,7 @@ pub enum RecoverError {
         /// The data directory.
         path: PathBuf,
         /// The reason.
-        source: OpenStateError,
+        source: ConversionError,
     },
     /// The copy of an earlier release's state cannot be converted.
     #[error(

@@ -18,12 +18,13 @@ use quorumkv_records::input;
 use quorumkv_zookeeper::HostPort;
 use serde_json::json;
 
+use crate::RecoverError;
+use crate::bump;
 use crate::flags::RestoreFlags;
 use crate::loader::{self, Loader};
 use crate::new::{CLOSED, Inheritance, NewCluster, OPEN};
 use crate::sizes::Sizes;
 use crate::target::{Operation, Target};
-use crate::{RecoverError, bump};
 
 const CLOSED_WITHOUT_USERS: &str = "the new cluster requires a login, as the old one did, and has no users: start it with \
     --secure, or with --admins, --users and --login allow; or restore with --without-users, which leaves it open";

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use kvd_data_dir::DataDir;
-use kvd_state::{OpenStateError, Options, State};
+use kvd_old_formats::{ConversionError, convert_and_open, needs_conversion};
+use kvd_state::{Options, State};
 use quorumkv_links::log::{entry_id, epoch, read_entries};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
@@ -59,18 +60,19 @@ impl Survivor {
         if !path.join("node.json").is_file() {
             return Err(RecoverError::NoDataDir(path.to_owned()));
         }
-        let needs_copy = !is_writable(path) || State::needs_conversion(&path.join("state"));
+        let needs_copy = !is_writable(path) || needs_conversion(&path.join("state"));
         let copy = needs_copy.then(|| WorkingCopy::make(path, scratch)).transpose()?;
         let data_dir = DataDir::open(copy.as_ref().map_or(path, WorkingCopy::path))?;
         let identity = data_dir.identity().clone();
         let membership = identity.membership.ok_or_else(|| RecoverError::NoCluster(path.to_owned()))?;
-        let state = State::open(&data_dir.state(), Options::default()).map_err(|source| match source {
-            // The advice to leave the directory out would lose data that is intact.
-            OpenStateError::NoSpaceToConvert { needed } => {
-                RecoverError::NoSpaceToConvert { path: path.to_owned(), mib: needed.div_ceil(1 << 20) }
-            }
-            source => RecoverError::State { path: path.to_owned(), source },
-        })?;
+        let state =
+            convert_and_open(&data_dir.state(), Options::default()).map_err(|source| match source {
+                // The advice to leave the directory out would lose data that is intact.
+                ConversionError::NoSpace { needed } => {
+                    RecoverError::NoSpaceToConvert { path: path.to_owned(), mib: needed.div_ceil(1 << 20) }
+                }
+                source => RecoverError::State { path: path.to_owned(), source },
+            })?;
         let state_doubt = match check_state(path, &state) {
             Err(RecoverError::Damaged { what, .. }) if force => Some(what),
             checked => checked.map(|()| None)?,

@@ -8,7 +8,6 @@ use quorumkv_protocol::{EntryId, Version};
 use thiserror::Error;
 
 use crate::format::Malformed;
-use crate::legacy::LegacyError;
 
 /// Why the state cannot be opened.
 #[derive(Debug, Error)]
@@ -45,23 +44,18 @@ pub enum OpenStateError {
     /// The database is damaged, or its files cannot be used.
     #[error(transparent)]
     Database(#[from] tables::Error),
-    /// The same for the database of an earlier release.
-    #[error("cannot read the database of the earlier release: {0}")]
-    Legacy(#[source] LegacyError),
-    /// The state of an earlier release is unchanged, because the disk has no space for a converted copy.
-    #[error(
-        "converting the state of an earlier release needs about {mib} MiB of free space, and nothing was changed. \
-         Free or add space and start again, or run the earlier release meanwhile",
-        mib = needed.div_ceil(1 << 20)
-    )]
-    NoSpaceToConvert {
-        /// The estimated size of the copy in bytes.
-        needed: u64,
+    /// The state has to be [converted](crate::conversion) first.
+    #[error("the state has the earlier format {found}, and has not been converted")]
+    NeedsConversion {
+        /// The format that `CURRENT` names.
+        found: u32,
     },
 }
 
 impl OpenStateError {
-    pub(crate) fn io(path: &Path, source: io::Error) -> Self {
+    /// The error for a path, which may be locked by another process.
+    #[must_use]
+    pub fn io(path: &Path, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::WouldBlock => Self::Locked,
             _ => Self::Io { path: path.to_owned(), source },
@@ -74,24 +68,22 @@ impl OpenStateError {
         match self {
             Self::Io { source, .. } => quorumkv_wal::is_out_of_space(source),
             Self::Database(error) => Cause::of(error) == Cause::NoSpace,
-            Self::Legacy(error) => error.is_out_of_space(),
             Self::Locked
             | Self::Damaged { .. }
             | Self::Format { .. }
             | Self::Content(_)
-            | Self::NoSpaceToConvert { .. } => false,
+            | Self::NeedsConversion { .. } => false,
         }
     }
 
-    /// Whether the data in this directory is damaged, or a part of it lost. A failed write or sync is no loss, and may
+    /// Whether the data is damaged, or a part of it lost. A failed write or sync is no loss, and may
     /// happen to all nodes at once.
     #[must_use]
-    pub fn is_damage(&self, directory: &Path) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. } | Self::Content(_) => true,
             Self::Database(error) => Cause::of(error) == Cause::Damage,
-            Self::Legacy(error) => error.is_damage(directory),
-            Self::Locked | Self::Io { .. } | Self::Format { .. } | Self::NoSpaceToConvert { .. } => false,
+            Self::Locked | Self::Io { .. } | Self::Format { .. } | Self::NeedsConversion { .. } => false,
         }
     }
 }

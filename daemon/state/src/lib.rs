@@ -25,6 +25,7 @@
 mod access;
 mod background;
 mod batch;
+pub mod conversion;
 mod disk_space;
 mod error;
 mod flush;
@@ -32,7 +33,6 @@ mod format;
 mod last_change;
 mod leases;
 mod ledger;
-mod legacy;
 mod load;
 mod lookup;
 mod maintenance;
@@ -73,7 +73,6 @@ pub use disk_space::{DiskStatus, Shortage};
 pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
-pub use legacy::LegacyError;
 pub use lookup::{CachedBytes, Pin};
 pub use options::{FILE_BYTES, Options, max_open_tables};
 pub use recent::Fill;
@@ -134,7 +133,7 @@ struct Shared {
 
 impl State {
     /// Opens the state in `dir`, which is created if necessary, and removes the rest of an interrupted
-    /// restore. The state of an earlier release is converted first.
+    /// restore.
     ///
     /// # Errors
     /// See [`OpenStateError`]. Damage is never repaired here. To repair it, remove the directory, and have
@@ -143,16 +142,9 @@ impl State {
         Self::open_on(Arc::new(OsFileSystem), dir, options)
     }
 
-    /// Whether [`open`](Self::open) would convert the state in `dir`, after which earlier releases refuse it.
-    #[must_use]
-    pub fn needs_conversion(dir: &Path) -> bool {
-        state_dir::is_legacy(dir)
-    }
-
     fn open_on(files: Arc<dyn FileSystem>, dir: &Path, options: Options) -> Result<Self, OpenStateError> {
         let state_dir = StateDir::open(files, dir)?;
-        let is_persistent = !dir.starts_with(MEMORY);
-        let space = DiskSpace::new(dir, if is_persistent { options.reserve_bytes } else { 0 });
+        let space = disk_space_of(dir, options);
         let make_room = || {
             space.probe_for_quota();
             space.suffices();
@@ -163,7 +155,7 @@ impl State {
             Some((format::OLDEST_NATIVE_VERSION.., number)) => {
                 state_dir.set_current(number).map(|()| number)?
             }
-            Some((_, number)) => legacy::convert(&state_dir, number, options, &space)?,
+            Some((found, _)) => return Err(OpenStateError::NeedsConversion { found }),
             None => {
                 make_room();
                 create_first(&state_dir, options)?
@@ -458,4 +450,9 @@ fn create_first(state_dir: &StateDir, options: Options) -> Result<u64, OpenState
     Loader::new(Store::create(state_dir.database(FIRST), options)?, EntryId::ZERO).seal()?;
     state_dir.set_current(FIRST)?;
     Ok(FIRST)
+}
+
+fn disk_space_of(dir: &Path, options: Options) -> DiskSpace {
+    let is_persistent = !dir.starts_with(MEMORY);
+    DiskSpace::new(dir, if is_persistent { options.reserve_bytes } else { 0 })
 }

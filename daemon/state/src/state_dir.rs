@@ -191,8 +191,10 @@ pub(crate) fn disk_bytes(path: &Path) -> io::Result<u64> {
     Ok(total)
 }
 
-/// Whether `CURRENT` in this directory names a database that has to be converted.
-pub(crate) fn is_legacy(path: &Path) -> bool {
+/// Whether `CURRENT` in this directory names a database that has to be converted, after which earlier releases
+/// refuse it.
+#[must_use]
+pub fn needs_conversion(path: &Path) -> bool {
     let current = fs::read_to_string(path.join(CURRENT)).ok().and_then(|text| parse_current(&text).ok());
     current.is_some_and(|(format, number)| format < OLDEST_NATIVE_VERSION && number != NONE)
 }

@@ -8,9 +8,7 @@ mod snapshots;
 mod tests;
 
 pub(crate) use applier::{Applier, ApplyObserver, Job};
-pub(crate) use quorumkv_links::log::{
-    LogOptions, LogWriter, OpenLogError, entry_id, epoch, mark, read_entries, wal_epoch,
-};
+pub(crate) use quorumkv_links::log::{LogOptions, LogWriter, OpenLogError};
 pub(crate) use snapshots::SnapshotServer;
 
 use std::ops::ControlFlow;
@@ -19,7 +17,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvd_machine::{KeyView, StateView, Visitor};
-use kvd_state::{OpenStateError, Options, ReadError, State};
+use kvd_old_formats::{ConversionError, convert_and_open};
+use kvd_state::{Options, ReadError, State};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -35,12 +34,12 @@ use crate::fatal::die;
 
 /// Opens the state in `dir`. A damaged state is rebuilt if the log has every entry from the first one on.
 /// Nothing is lost then, and no other node is needed, which may not exist.
-pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<State, OpenStateError> {
-    let error = match State::open(dir, options) {
-        Err(error) if error.is_damage(dir) => error,
+pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<State, ConversionError> {
+    let error = match convert_and_open(dir, options) {
+        Err(error) if error.is_damage() => error,
         // Nothing else can be freed before the state is open.
         Err(error) if error.is_out_of_space() && wal::Log::remove_spares(log).is_ok() => {
-            return State::open(dir, options);
+            return convert_and_open(dir, options);
         }
         opened => return opened,
     };
@@ -50,7 +49,7 @@ pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<Sta
                 "the state is damaged: {error}. It is rebuilt from the log, which has all entries"
             );
             State::forget(dir)?;
-            State::open(dir, options)
+            convert_and_open(dir, options)
         }
         _ => Err(error),
     }

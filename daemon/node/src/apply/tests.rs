@@ -1,3 +1,4 @@
+use quorumkv_links::log::mark;
 use std::fs;
 
 use bytes::Bytes;
@@ -40,7 +41,7 @@ fn a_damaged_state_is_made_anew_if_the_log_has_all_of_it() {
                 assert!(is_opened && state.applied() == EntryId::ZERO);
                 assert!(!state.is_marked_damaged(), "that was the other");
             }
-            Err(error) => assert!(!is_opened && error.is_damage(&state), "{error}"),
+            Err(error) => assert!(!is_opened && error.is_damage(), "{error}"),
         }
     }
 }

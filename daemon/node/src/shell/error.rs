@@ -4,7 +4,7 @@ use std::io;
 
 use kvd_data_dir::DataDirError;
 use kvd_etcd_move::MoveError;
-use kvd_state::OpenStateError;
+use kvd_old_formats::ConversionError;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_server::listener::ListenError;
 use thiserror::Error;
@@ -25,7 +25,7 @@ pub enum RunError {
     Listen(#[from] ListenError),
     /// The state cannot be opened.
     #[error("the state cannot be opened: {0}")]
-    State(#[from] OpenStateError),
+    State(#[from] ConversionError),
     /// The log cannot be opened.
     #[error("the log cannot be opened: {0}")]
     Log(String),

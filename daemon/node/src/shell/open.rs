@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use kvd_data_dir::DataDir;
-use kvd_state::{OpenStateError, Options, State};
+use kvd_old_formats::{ConversionError, needs_conversion};
+use kvd_state::{Options, State};
 use quorumkv_links::Routes;
 use quorumkv_links::log::Synced;
 use quorumkv_protocol::client::DamagedPart;
@@ -91,7 +92,7 @@ pub(super) fn open(
     }
     let (data_dir, (state, log, recovered), lost) = match open(&data_dir) {
         Ok(opened) => (data_dir, opened, None),
-        Err(error) if error.is_loss(&data_dir) && voters.get().is_some_and(|voters| voters != 1) => {
+        Err(error) if error.is_loss() && voters.get().is_some_and(|voters| voters != 1) => {
             let old = data_dir.identity().node;
             let (data_dir, aside) = data_dir.set_aside()?;
             tracing::error!(
@@ -111,7 +112,7 @@ pub(super) fn open(
             return Err(RunError::OnlyCopy(error.to_string()));
         }
         Err(error) => {
-            if error.is_loss(&data_dir) {
+            if error.is_loss() {
                 advise_on_damaged_state(&data_dir);
             }
             return Err(error.into());
@@ -125,7 +126,7 @@ fn advise_on_damaged_state(data_dir: &DataDir) {
     tracing::error!(
         "the state is damaged, and this node may be the only one of its cluster: keep the directory aside, and restore a backup"
     );
-    if State::needs_conversion(&data_dir.state()) {
+    if needs_conversion(&data_dir.state()) {
         tracing::error!(
             "the state was not converted, so the earlier release may still serve its undamaged keys"
         );
@@ -136,15 +137,15 @@ fn advise_on_damaged_state(data_dir: &DataDir) {
 #[derive(Debug, Error)]
 enum OpenError {
     #[error("the state: {0}")]
-    State(#[from] OpenStateError),
+    State(#[from] ConversionError),
     #[error("the log: {0}")]
     Log(#[from] OpenLogError),
 }
 
 impl OpenError {
-    fn is_loss(&self, data_dir: &DataDir) -> bool {
+    fn is_loss(&self) -> bool {
         match self {
-            Self::State(error) => error.is_damage(&data_dir.state()),
+            Self::State(error) => error.is_damage(),
             Self::Log(error) => error.is_loss(),
         }
     }

@@ -7,10 +7,14 @@ use quorumkv_protocol::EntryId;
 use super::{DataRow, Malformed, id_bytes, split_id};
 use crate::ledger::Ledger;
 
-pub(crate) const DATA: Keyspace = Keyspace(0);
-pub(crate) const META: Keyspace = Keyspace(1);
-pub(crate) const PAST: Keyspace = Keyspace(2);
-pub(crate) const CHANGES: Keyspace = Keyspace(3);
+/// The keys of users.
+pub const DATA: Keyspace = Keyspace(0);
+/// The configuration, settings, leases, users, and results of requests.
+pub const META: Keyspace = Keyspace(1);
+/// Replaced and deleted rows.
+pub const PAST: Keyspace = Keyspace(2);
+/// The changes by their versions.
+pub const CHANGES: Keyspace = Keyspace(3);
 pub(crate) const ATTACHED: Keyspace = Keyspace(4);
 
 /// Every write looks up `data`, so that has few runs. The history is mostly written, and a read of it skips the tables

@@ -50,7 +50,8 @@ pub(crate) use history::{
     ChangeId, ChangeRow, MAX_TRACKED_LENGTH, decode_past_key, encode_past_key, is_tracked, past_interval,
     past_key,
 };
-pub(crate) use keyspaces::{ATTACHED, CHANGES, DATA, META, PAST, SCHEMAS, note, split_note};
+pub(crate) use keyspaces::{ATTACHED, SCHEMAS, note, split_note};
+pub use keyspaces::{CHANGES, DATA, META, PAST};
 pub(crate) use record::{decode_record, record_header};
 pub(crate) use row::{DataRow, StoredValue};
 
@@ -61,7 +62,7 @@ pub(crate) const VERSION: u32 = 7;
 /// users and roles with any name.
 pub(crate) const OLDEST_NATIVE_VERSION: u32 = 6;
 
-/// The oldest version that can be [converted](crate::legacy).
+/// The oldest version that can be [converted](crate::conversion).
 pub(crate) const OLDEST_VERSION: u32 = 2;
 
 /// Key of the configuration.
@@ -80,7 +81,7 @@ const ROW_LENGTH: usize = 3 * NUMBER + 1;
 /// Malformed bytes. The text names the part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0} is malformed")]
-pub struct Malformed(pub(crate) &'static str);
+pub struct Malformed(pub &'static str);
 
 /// A row of the keyspace `meta`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -170,7 +171,11 @@ pub(crate) fn configuration_value(configuration: &Configuration) -> Bytes {
     value.freeze()
 }
 
-pub(crate) fn decode_id(value: &[u8]) -> Result<EntryId, Malformed> {
+/// Decodes the id of an entry.
+///
+/// # Errors
+/// The bytes are not exactly one id.
+pub fn decode_id(value: &[u8]) -> Result<EntryId, Malformed> {
     split_id(value).filter(|(_, rest)| rest.is_empty()).map(|(id, _)| id).ok_or(Malformed("an entry's id"))
 }
 

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | 0x40 | the version of the key's creation and its number of updates follow |
 //! | 0x20 | then its lease follows |
-//! | 0x80 | only in [earlier databases](crate::legacy::source) |
+//! | 0x80 | only in the databases that `kvd-old-formats` reads |
 
 use bytes::{Buf, BufMut, Bytes};
 use quorumkv_protocol::mutation::KeyMeta;

@@ -141,7 +141,7 @@ fn damage_to_what_was_synced_is_found() {
             fs::write(&manifest, damaged).expect("write");
             for start in 1..=2 {
                 let error = State::open(dir.path(), options()).expect_err("it is damaged");
-                assert!(error.is_damage(dir.path()), "byte {at}, start {start}: {error}");
+                assert!(error.is_damage(), "byte {at}, start {start}: {error}");
             }
         }
     }

@@ -7,7 +7,7 @@ use tempfile::tempdir;
 
 use super::intercepted::open_intercepted;
 use super::*;
-use crate::{Cause, OpenStateError, Progress, Scrub, Scrubbed, SnapshotSource, Staging};
+use crate::{Cause, Progress, Scrub, Scrubbed, SnapshotSource, Staging};
 
 /// The digests of all parts of a state, of which each has at most so many bytes.
 pub(super) fn digests(state: &State, max_bytes: usize) -> Vec<Digest> {
@@ -178,28 +178,6 @@ fn damage_is_noted_until_another_state_is_installed() {
     Model::at(200).check(&state);
 }
 
-#[test]
-fn a_legacy_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
-    use fjall::{Error, LsmError};
-
-    let dir = tempdir().expect("a directory");
-    let error = |error: Error| OpenStateError::from(error).is_damage(dir.path());
-    assert!(error(Error::Storage(LsmError::InvalidTrailer)));
-    assert!(error(Error::Io(std::io::ErrorKind::UnexpectedEof.into())));
-    assert!(!error(Error::Storage(LsmError::InvalidVersion(9))), "that of another version of fjall");
-    assert!(!error(Error::InvalidVersion(None)));
-    assert!(!error(Error::Io(std::io::ErrorKind::PermissionDenied.into())));
-    assert!(!error(Error::Locked));
-
-    // An error of the medium shows a loss only if the content cannot be read, because syncs fail as well.
-    let refused = || Error::Io(std::io::Error::from_raw_os_error(5));
-    drop(open(&dir.path().join("state")));
-    assert!(!error(refused()), "all of it can be read");
-    // A file that cannot be opened cannot be read, not even by root.
-    std::os::unix::fs::symlink("nowhere", dir.path().join("state").join("table")).expect("made");
-    assert!(error(refused()), "a file cannot be read");
-}
-
 /// A failed write or sync never counts as damage that another state could repair. It ends the process.
 #[test]
 fn only_a_read_that_the_medium_fails_is_damage() {
@@ -228,9 +206,9 @@ fn only_a_read_that_the_medium_fails_is_damage() {
         let read = failing(operation, ".table", code).expect("open").get(b"key").expect_err(operation);
         assert_eq!((read.is_damage(), read.is_failed_write()), (is_damage, false), "{read}");
         let opening = failing(operation, "MANIFEST", code).expect_err(operation);
-        assert_eq!(opening.is_damage(dir.path()), is_damage, "{opening}");
+        assert_eq!(opening.is_damage(), is_damage, "{opening}");
     }
-    assert!(!failing("sync_directory", "state-1", Errno::IO).expect_err("it syncs").is_damage(dir.path()));
+    assert!(!failing("sync_directory", "state-1", Errno::IO).expect_err("it syncs").is_damage());
 }
 
 #[test]

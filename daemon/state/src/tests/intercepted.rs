@@ -17,7 +17,14 @@ pub(super) fn open_intercepted(
     options: Options,
     hook: impl Fn(&str, &Path) -> io::Result<()> + Send + Sync + 'static,
 ) -> Result<State, OpenStateError> {
-    State::open_on(Arc::new(Intercepted(Arc::new(hook))), dir, options)
+    State::open_on(intercepted(hook), dir, options)
+}
+
+/// The file system of [`open_intercepted`].
+pub(super) fn intercepted(
+    hook: impl Fn(&str, &Path) -> io::Result<()> + Send + Sync + 'static,
+) -> Arc<dyn FileSystem> {
+    Arc::new(Intercepted(Arc::new(hook)))
 }
 
 #[derive(Clone)]

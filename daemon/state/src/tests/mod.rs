@@ -3,6 +3,7 @@
 mod access;
 mod apply;
 mod concurrency;
+mod conversion;
 mod crash;
 mod damage;
 pub(crate) mod encoded;
@@ -12,7 +13,6 @@ mod golden;
 mod history;
 mod intercepted;
 mod keys;
-mod legacy;
 mod lookup;
 mod on_fuse;
 mod on_tmpfs;

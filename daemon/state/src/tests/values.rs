@@ -136,7 +136,7 @@ fn any_changed_byte_is_found_and_a_missing_file_as_well() {
     drop((state, scrub));
     fs::remove_file(&file).expect("removed");
     let error = State::open(dir.path(), options()).expect_err("a file is missing");
-    assert!(error.is_damage(dir.path()), "{error}");
+    assert!(error.is_damage(), "{error}");
 }
 
 mod on_fuse {

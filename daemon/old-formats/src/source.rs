@@ -1,9 +1,9 @@
 //! Reads a database of the formats 2 to 5.
 //!
-//! Its keyspaces have the keys and values of a [snapshot](crate::snapshot), with these differences:
+//! Its keyspaces have the keys and values of a [snapshot](kvd_state::SnapshotSource), with these differences:
 //!
 //! - `meta` begins with rows that are not replicated. The last of them, `a`, is the last applied entry.
-//! - A record may have a [pointer](super::value_files) in place of its value.
+//! - A record may have a [pointer](crate::value_files) in place of its value.
 //! - The formats 2 and 3 have neither `past` nor `changes`.
 
 use std::fs;
@@ -12,17 +12,17 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Database, Guard, KeyspaceCreateOptions};
+use kvd_state::conversion::{ConversionError, DATA, META, Malformed, OldDatabase, PAST, decode_id, is_live};
+use kvd_state::{OpenStateError, max_open_tables};
 use kvd_storage_engine::Keyspace;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_server::open_files::file_limit;
 
-use super::foreign_files::{HiddenFiles, is_number};
-use super::{journal, value_files};
-use crate::error::OpenStateError;
-use crate::format::{self, CHANGES, ChangeId, DATA, META, Malformed, PAST};
-use crate::max_open_tables;
-use crate::snapshot::StoredRow;
+use crate::error::classify;
+use crate::foreign_files::{HiddenFiles, is_number};
+use crate::journal;
+use crate::value_files;
 
 /// The names of the keyspaces, by their numbers.
 const NAMES: [&str; 6] = ["data", "meta", "past", "changes", "attached", "places"];
@@ -32,7 +32,7 @@ const APPLIED: &[u8] = b"a";
 /// Each block is read once.
 const CACHE_BYTES: u64 = 4 << 20;
 
-pub(super) struct Source {
+pub(crate) struct Source {
     database: Database,
     path: PathBuf,
     applied: EntryId,
@@ -40,7 +40,7 @@ pub(super) struct Source {
 
 impl Source {
     /// Opens a database as the earlier release would, but without the worker that writes tables.
-    pub(super) fn open(path: &Path) -> Result<Self, OpenStateError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, ConversionError> {
         let failed = |source| OpenStateError::io(path, source);
         check_markers(path)?;
         let last_complete = journal::repair(path).map_err(failed)?;
@@ -50,7 +50,8 @@ impl Source {
             .worker_threads_unchecked(0)
             .journal_compression(CompressionType::None)
             .max_cached_files(Some(max_open_tables(file_limit())))
-            .open()?;
+            .open()
+            .map_err(|error| classify(path, error))?;
         let source = Self { database, path: path.to_owned(), applied: EntryId::ZERO };
         if !source.database.keyspace_exists(NAMES[DATA.0]) {
             return Err(Malformed("a database without its keyspace of keys").into());
@@ -66,26 +67,10 @@ impl Source {
             }
             journal::cut_is_checked(path).map_err(failed)?;
         }
-        let applied = source.keyspace(NAMES[META.0])?.map(|meta| meta.get(APPLIED)).transpose()?.flatten();
+        let applied = source.keyspace(NAMES[META.0])?.map(|meta| meta.get(APPLIED)).transpose();
+        let applied = applied.map_err(|error| classify(path, error))?.flatten();
         let applied = applied.ok_or(Malformed("a database without an applied entry"))?;
-        Ok(Self { applied: format::decode_id(&applied)?, ..source })
-    }
-
-    pub(super) const fn applied(&self) -> EntryId {
-        self.applied
-    }
-
-    /// The rows of a keyspace after a key, without the history that is dead under these settings.
-    pub(super) fn rows(
-        &self,
-        keyspace: Keyspace,
-        after: Option<Vec<u8>>,
-        settings: ClusterSettings,
-    ) -> Result<impl Iterator<Item = Result<StoredRow, OpenStateError>>, OpenStateError> {
-        let after = after.or_else(|| (keyspace == META).then(|| APPLIED.to_vec()));
-        let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let rows = self.keyspace(NAMES[keyspace.0])?.map(|handle| handle.range(bounds));
-        Ok(rows.into_iter().flatten().filter_map(move |row| self.decode(keyspace, row, settings).transpose()))
+        Ok(Self { applied: decode_id(&applied)?, ..source })
     }
 
     fn decode(
@@ -93,25 +78,40 @@ impl Source {
         keyspace: Keyspace,
         row: Guard,
         settings: ClusterSettings,
-    ) -> Result<Option<StoredRow>, OpenStateError> {
-        let (key, value) = row.into_inner()?;
-        let changed = match keyspace {
-            PAST => Some(format::decode_past_key(&key)?.1),
-            CHANGES => Some(ChangeId::decode(&key)?.version),
-            _ => None,
-        };
-        if changed.is_some_and(|version| settings.history.is_none() || version < settings.compacted) {
+    ) -> Result<Option<(Bytes, Bytes)>, ConversionError> {
+        let (key, value) = row.into_inner().map_err(|error| classify(&self.path, error))?;
+        // The value of a dead row may be gone.
+        if !is_live(keyspace, &key, settings)? {
             return Ok(None);
         }
         let has_pointer = matches!(keyspace, DATA | PAST) && value_files::has_pointer(&value);
         let value =
             if has_pointer { value_files::resolve(&self.path, &value)? } else { Bytes::from_owner(value) };
-        Ok(Some(StoredRow::decode(keyspace, Bytes::from_owner(key), value, self.applied)?))
+        Ok(Some((Bytes::from_owner(key), value)))
     }
 
-    fn keyspace(&self, name: &str) -> fjall::Result<Option<fjall::Keyspace>> {
+    fn keyspace(&self, name: &str) -> Result<Option<fjall::Keyspace>, ConversionError> {
         let exists = self.database.keyspace_exists(name);
-        exists.then(|| self.database.keyspace(name, KeyspaceCreateOptions::default)).transpose()
+        let opened = exists.then(|| self.database.keyspace(name, KeyspaceCreateOptions::default));
+        opened.transpose().map_err(|error| classify(&self.path, error))
+    }
+}
+
+impl OldDatabase for Source {
+    fn applied(&self) -> EntryId {
+        self.applied
+    }
+
+    fn rows(
+        &self,
+        keyspace: Keyspace,
+        after: Option<Vec<u8>>,
+        settings: ClusterSettings,
+    ) -> Result<impl Iterator<Item = Result<(Bytes, Bytes), ConversionError>>, ConversionError> {
+        let after = after.or_else(|| (keyspace == META).then(|| APPLIED.to_vec()));
+        let bounds = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let rows = self.keyspace(NAMES[keyspace.0])?.map(|handle| handle.range(bounds));
+        Ok(rows.into_iter().flatten().filter_map(move |row| self.decode(keyspace, row, settings).transpose()))
     }
 }
 

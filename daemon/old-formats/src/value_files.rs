@@ -9,9 +9,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::{Buf, Bytes};
+use kvd_state::OpenStateError;
+use kvd_state::conversion::{ConversionError, Malformed};
 
-use crate::error::OpenStateError;
-use crate::format::Malformed;
+use crate::error::classify;
 
 const IN_VALUE_FILE: u8 = 0x80;
 const POINTER_LENGTH: usize = 28;
@@ -19,22 +20,22 @@ const POINTER_LENGTH: usize = 28;
 /// One byte of an LZ4 block stands for at most this many.
 const MAX_LZ4_RATIO: u64 = 255;
 
-pub(super) fn has_pointer(record: &[u8]) -> bool {
+pub(crate) fn has_pointer(record: &[u8]) -> bool {
     record.first().is_some_and(|flags| flags & IN_VALUE_FILE != 0)
 }
 
 /// Replaces the pointer at the end of a record with its value.
-pub(crate) fn resolve(database: &Path, record: &[u8]) -> Result<Bytes, OpenStateError> {
+pub(crate) fn resolve(database: &Path, record: &[u8]) -> Result<Bytes, ConversionError> {
     let parts = record.split_last_chunk::<POINTER_LENGTH>();
     let Some(([flags, header @ ..], pointer)) = parts else { return Err(Malformed("a pointer").into()) };
     let mut pointer = &pointer[..];
     let (path, offset) = (database.join("values").join(pointer.get_u64().to_string()), pointer.get_u64());
     let (length, value_length, checksum) = (pointer.get_u32(), pointer.get_u32(), pointer.get_u32());
-    let damaged = |problem| OpenStateError::Damaged { path: path.clone(), problem };
+    let damaged = |problem| ConversionError::from(OpenStateError::Damaged { path: path.clone(), problem });
     let mut value = read(&path, offset, length).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => damaged("it is missing"),
         io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
-        _ => fjall::Error::Io(error).into(),
+        _ => classify(database, error.into()),
     })?;
     if crc32c::crc32c(&value) != checksum {
         return Err(damaged("a value does not match its checksum"));

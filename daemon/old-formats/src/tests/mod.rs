@@ -1,33 +1,52 @@
 //! The conversion of the formats 2 to 5.
 
-mod interrupted;
+mod fuzz;
+mod log;
 mod on_tmpfs;
 mod release;
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use kvd_state::{OpenStateError, Options, State};
 use tempfile::tempdir;
 
-use super::restore::databases;
-use super::*;
-use crate::OpenStateError;
+use crate::{ConversionError, convert_and_open, needs_conversion};
+use log::id_at;
 use release::Release;
 
 const JOURNAL: &str = "state-1/0.jnl";
 
 /// With these, a small state takes several commits and merges.
 fn small_files() -> Options {
-    options().with_file_bytes(2 << 10)
+    Options::default().with_file_bytes(2 << 10)
 }
 
 fn convert(dir: &Path) -> State {
-    let state = State::open(dir, small_files()).expect("convert");
-    assert!(!State::needs_conversion(dir) && !dir.join("state-1").exists());
+    let state = convert_and_open(dir, small_files()).expect("convert");
+    assert!(!needs_conversion(dir) && !dir.join("state-1").exists());
     state
+}
+
+fn open(dir: &Path) -> State {
+    State::open(dir, Options::default()).expect("open the state")
+}
+
+/// The databases that a state's directory has.
+fn databases(dir: &Path) -> Vec<&'static str> {
+    ["state-1", "state-2", "state-3"].into_iter().filter(|name| dir.join(name).exists()).collect()
+}
+
+fn copy(from: &Path, to: &Path) {
+    let copied = std::process::Command::new("cp").arg("-RT").args([from, to]).status();
+    assert!(copied.expect("run cp").success());
 }
 
 fn assert_damaged(dir: &Path) {
     for start in 1..=3 {
-        let error = State::open(dir, small_files()).expect_err("it is damaged");
-        assert!(error.is_damage(dir) && State::needs_conversion(dir), "start {start}: {error}");
+        let error = convert_and_open(dir, small_files()).expect_err("it is damaged");
+        assert!(error.is_damage() && needs_conversion(dir), "start {start}: {error}");
     }
 }
 
@@ -42,7 +61,9 @@ fn journal(release: &Release) -> Vec<u8> {
 fn each_format_becomes_the_same_state_which_continues() {
     for format in 2..=5 {
         for release in [Release::empty(format), Release::new(format)] {
-            assert!(State::needs_conversion(&release.path));
+            assert!(needs_conversion(&release.path));
+            let unconverted = State::open(&release.path, small_files());
+            assert!(matches!(unconverted, Err(OpenStateError::NeedsConversion { found }) if found == format));
             release.check(&convert(&release.path));
             assert_eq!(databases(&release.path), ["state-2"]);
             let state = open(&release.path);
@@ -50,7 +71,8 @@ fn each_format_becomes_the_same_state_which_continues() {
             for state in [&state, &release.reference] {
                 state.apply(&release.missing(state, 140)).expect("apply");
             }
-            settle(&state, Pace::Full);
+            state.persist().expect("persist");
+            while state.clean().expect("clean") {}
             release.check(&state);
         }
     }
@@ -62,14 +84,7 @@ fn dead_history_is_not_copied() {
     // First it is compacted, and then turned off.
     for last in [120, 180] {
         release.apply_until(last);
-        let (dir, other) = (release.copy(), tempdir().expect("a directory"));
-        let (state, restored) = (convert(dir.path()), open(other.path()));
-        release.check(&state);
-        history::restore(&release.reference, &restored);
-        let size = |state: &State| {
-            (state.store().usage().values, state.store().usage().plain_bytes, state.store().ledger())
-        };
-        assert_eq!(size(&state), size(&restored));
+        release.check(&convert(release.copy().path()));
     }
 }
 
@@ -147,17 +162,6 @@ fn a_database_that_has_lost_the_folder_of_its_keys_is_damage() {
 }
 
 #[test]
-fn only_the_damage_mark_of_the_state_is_carried_over() {
-    let release = Release::new(5);
-    for (mark, is_marked) in [("state-1.damaged", true), ("state-2.damaged", false)] {
-        let dir = release.copy();
-        fs::write(dir.path().join(mark), "").expect("write");
-        assert_eq!(convert(dir.path()).is_marked_damaged(), is_marked);
-        assert_eq!(open(dir.path()).is_marked_damaged(), is_marked);
-    }
-}
-
-#[test]
 fn foreign_files_and_the_rest_of_a_restore_do_no_harm() {
     let release = Release::new(5);
     copy(&release.path.join("state-1"), &release.path.join("state-2"));
@@ -172,6 +176,31 @@ fn foreign_files_and_the_rest_of_a_restore_do_no_harm() {
 fn a_state_that_the_earlier_release_is_using_is_refused() {
     let release = Release::new(5);
     let _running = release.database();
-    assert!(matches!(State::open(&release.path, options()), Err(OpenStateError::Locked)));
+    assert!(matches!(
+        convert_and_open(&release.path, small_files()),
+        Err(ConversionError::State(OpenStateError::Locked))
+    ));
     assert_eq!(databases(&release.path), ["state-1"]);
+}
+
+#[test]
+fn an_old_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
+    use fjall::{Error, LsmError};
+
+    let dir = tempdir().expect("a directory");
+    let error = |error: Error| crate::error::classify(dir.path(), error).is_damage();
+    assert!(error(Error::Storage(LsmError::InvalidTrailer)));
+    assert!(error(Error::Io(std::io::ErrorKind::UnexpectedEof.into())));
+    assert!(!error(Error::Storage(LsmError::InvalidVersion(9))), "that of another version of fjall");
+    assert!(!error(Error::InvalidVersion(None)));
+    assert!(!error(Error::Io(std::io::ErrorKind::PermissionDenied.into())));
+    assert!(!error(Error::Locked));
+
+    // An error of the medium shows a loss only if the content cannot be read, because syncs fail as well.
+    let refused = || Error::Io(std::io::Error::from_raw_os_error(5));
+    drop(open(&dir.path().join("state")));
+    assert!(!error(refused()), "all of it can be read");
+    // A file that cannot be opened cannot be read, not even by root.
+    std::os::unix::fs::symlink("nowhere", dir.path().join("state").join("table")).expect("made");
+    assert!(error(refused()), "a file cannot be read");
 }

@@ -21,16 +21,16 @@ fn a_refusal_changes_no_byte_and_names_enough_space() {
     copy(&release.path, &path);
     // Opening would cut this journal, and making room would shrink the reserve.
     fs::write(path.join(JOURNAL), [&journal(&release)[..], b"\x01torn"].concat()).expect("write");
-    fs::write(path.join(crate::reserve::RESERVE), vec![0; 32 << 20]).expect("write");
+    fs::write(path.join("reserve"), vec![0; 32 << 20]).expect("write");
     let start_with = |free: u64| {
         volume.take_all_bytes().expect("fill");
         let other = fs::File::options().write(true).open(volume.path().join("other")).expect("open");
         other.set_len(other.metadata().expect("its length").len() - free).expect("truncate");
-        State::open(&path, Options { reserve_bytes: 32 << 20, ..options() })
+        convert_and_open(&path, Options::with_cache(1 << 20))
     };
     let before = content(&path);
     let [needed, _] = [0, 8 << 20].map(|free| match start_with(free) {
-        Err(OpenStateError::NoSpaceToConvert { needed }) => needed,
+        Err(ConversionError::NoSpace { needed }) => needed,
         other => panic!("{other:?}"),
     });
     assert!(content(&path) == before, "{}", volume.usage());

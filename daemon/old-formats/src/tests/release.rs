@@ -1,14 +1,15 @@
 //! Writes the directory of a state as the earlier releases did.
 
+use bytes::Buf;
 use fjall::{CompressionType, Database, KeyspaceCreateOptions, PersistMode};
-use quorumkv_protocol::peer::SnapshotChunk;
+use kvd_state::SnapshotSource;
+use quorumkv_protocol::Version;
+use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::mutation::Entry;
 use tempfile::TempDir;
 
+use super::log::{LARGE, LEASE, log, request_at};
 use super::*;
-use crate::snapshot::{self, StoredRow, Table};
-use crate::tests::golden::{LEASE, golden_log};
-use crate::tests::restore::chunks;
-use crate::{SnapshotSource, format};
 
 /// A state of an earlier format, and a current one with the same entries.
 pub(super) struct Release {
@@ -36,6 +37,9 @@ impl Release {
             format,
             _dir: dir,
         };
+        let first =
+            Configuration::first(vec![Member { node: id_at(1).epoch.node(), address: "n9:1".to_owned() }]);
+        release.reference.begin_with(&first).expect("begin");
         release.apply_until(0);
         fs::write(release.path.join("CURRENT"), format!("quorumkv state format {format}\n1\n"))
             .expect("write");
@@ -44,8 +48,10 @@ impl Release {
 
     /// The entries that a state lacks up to a version.
     pub(super) fn missing(&self, state: &State, last: u64) -> Vec<Entry> {
-        let log = if self.format < 4 { entries(1..=last) } else { golden_log(last) };
-        log.into_iter().filter(|entry| entry.id.version > state.applied().version).collect()
+        log(self.format, last)
+            .into_iter()
+            .filter(|entry| entry.id.version > state.applied().version)
+            .collect()
     }
 
     /// Applies entries in one batch. Rows of the history stay when they are dead.
@@ -59,25 +65,25 @@ impl Release {
             );
         }
         let mut insert = |name, key: &[u8], value| rows.insert((name, key.to_vec()), Some(value));
-        insert("meta", b"a", format::id_bytes(id_at(last)).to_vec());
+        let id = id_at(last);
+        insert(
+            "meta",
+            b"a",
+            [id.epoch.counter(), id.epoch.node().get(), last].map(u64::to_be_bytes).concat(),
+        );
         if self.format >= 4 {
-            insert("meta", b"L", self.reference.store().ledger().encode());
+            // The size of the history, which a conversion computes again.
+            insert("meta", b"L", [1, last, 1 << 20].map(u64::to_be_bytes).concat());
         }
-        let mut file = Vec::new();
-        let decode = |chunk: SnapshotChunk| snapshot::decode(chunk.data, id_at(last)).expect("rows");
-        for StoredRow { table, key, value } in snapshot_of(&self.reference).into_iter().flat_map(decode) {
-            let (name, length) = match table {
-                Table::Data(record) => ("data", record.value.len()),
-                Table::Past { record, .. } => ("past", record.value.len()),
-                Table::Meta(_) => ("meta", 0),
-                Table::Change(..) => ("changes", 0),
-            };
-            let mut row = value.to_vec();
-            if self.format >= 3 && length >= 300 {
-                let (value, place) = (
-                    row.split_off(row.len() - length),
-                    [last, file.len() as u64].map(u64::to_be_bytes).concat(),
-                );
+        let (mut file, mut snapshot) = (Vec::new(), snapshot_of(&self.reference));
+        while snapshot.has_remaining() {
+            let name = ["data", "meta", "past", "changes"][usize::from(snapshot.get_u8())];
+            let (key_length, row_length) = (snapshot.get_u16(), snapshot.get_u32());
+            let key = snapshot.split_to(key_length.into());
+            let mut row = snapshot.split_to(row_length as usize).to_vec();
+            if self.format >= 3 && row.len() > LARGE {
+                let value = row.split_off(row.len() - LARGE);
+                let place = [last, file.len() as u64].map(u64::to_be_bytes).concat();
                 insert("places", &place, key.to_vec());
                 row[0] |= 0x80;
                 row.extend([place, append(&mut file, &value)].concat());
@@ -145,8 +151,8 @@ fn keyspace(database: &Database, name: &str) -> fjall::Keyspace {
     database.keyspace(name, KeyspaceCreateOptions::default).expect("a keyspace")
 }
 
-fn snapshot_of(state: &State) -> Vec<SnapshotChunk> {
-    chunks(&SnapshotSource::open(state).expect("a source"), 20_000)
+fn snapshot_of(state: &State) -> bytes::Bytes {
+    SnapshotSource::open(state).expect("a source").chunk(b"", usize::MAX).expect("a chunk").data
 }
 
 /// Adds a value to a file, and returns the lengths and the checksum for its pointer.

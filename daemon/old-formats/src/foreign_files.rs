@@ -8,9 +8,8 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use kvd_state::OpenStateError;
 use quorumkv_server::data_dir::{Listing, move_others};
-
-use crate::error::OpenStateError;
 
 /// The directory in a database in which the entries wait.
 const HOLDING: &str = "strays";
@@ -53,7 +52,7 @@ impl Drop for HiddenFiles {
                 && let Err(error) = move_others(&holding, &self.database.join(directory), |_| false)
                     .and_then(|()| fs::remove_dir(&holding))
             {
-                tracing::warn!(target: crate::LOG_TARGET, "foreign entries stay in {}: {error}", holding.display());
+                tracing::warn!("foreign entries stay in {}: {error}", holding.display());
             }
         }
         // It is usually absent, and has to stay if it is not empty.
@@ -73,7 +72,7 @@ fn listed_directories(database: &Path) -> Vec<Listed> {
     listed
 }
 
-pub(super) fn is_number(name: &str) -> bool {
+pub(crate) fn is_number(name: &str) -> bool {
     name.parse::<u64>().is_ok_and(|number| number.to_string() == name)
 }
 

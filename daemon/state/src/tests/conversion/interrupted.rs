@@ -5,21 +5,22 @@ use std::sync::{Arc, Mutex};
 use rustix::io::Errno;
 
 use super::*;
-use crate::tests::intercepted::open_intercepted;
+use crate::tests::intercepted::intercepted;
 
 /// The operations that have succeeded, each with the name of its file.
 type Trace = Vec<String>;
 
 const CHECKPOINT: &str = "rename MANIFEST";
 
-/// Opens a state. `fault` gets the number of each operation.
+/// Converts and opens a state. `fault` gets the number of each operation.
 fn start(
+    release: &Release,
     dir: &Path,
     fault: impl Fn(usize) -> Option<Errno> + Send + Sync + 'static,
-) -> (Result<State, OpenStateError>, Trace) {
+) -> (Result<State, ConversionError>, Trace) {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let record = Arc::clone(&seen);
-    let opened = open_intercepted(dir, small_files(), move |operation, path| {
+    let files = intercepted(move |operation, path| {
         let mut seen = record.lock().expect("no panic");
         let fault = fault(seen.len());
         seen.push(
@@ -27,14 +28,14 @@ fn start(
         );
         fault.map_or(Ok(()), |code| Err(code.into()))
     });
-    (opened, seen.lock().expect("no panic").iter().flatten().cloned().collect())
+    (release.convert_on(files, dir), seen.lock().expect("no panic").iter().flatten().cloned().collect())
 }
 
 fn finish(release: &Release, dir: &Path) -> (State, Trace) {
-    let (opened, trace) = start(dir, |_| None);
+    let (opened, trace) = start(release, dir, |_| None);
     let state = opened.expect("convert");
     release.check(&state);
-    assert!(!State::needs_conversion(dir) && !dir.join("state-1").exists());
+    assert!(!needs_conversion(dir) && !dir.join("state-1").exists());
     (state, trace)
 }
 
@@ -44,11 +45,12 @@ fn checkpoints(trace: &[String]) -> usize {
 
 /// A state whose conversion has ended after two checkpoints.
 fn half_converted() -> Release {
-    let release = Release::new(5);
+    let release = Release::new();
     let (_, whole) = finish(&release, release.copy().path());
-    let (_, trace) =
-        start(&release.path, move |number| (checkpoints(&whole[..number]) >= 2).then_some(Errno::IO));
-    assert!(checkpoints(&trace) == 2 && State::needs_conversion(&release.path));
+    let (_, trace) = start(&release, &release.path, move |number| {
+        (checkpoints(&whole[..number]) >= 2).then_some(Errno::IO)
+    });
+    assert!(checkpoints(&trace) == 2 && needs_conversion(&release.path));
     release
 }
 
@@ -59,7 +61,7 @@ fn fail_each_operation(release: &Release, code: Errno, is_killed: bool) {
     assert!(checkpoints(&whole) >= 3, "{whole:?}");
     for (failed, operation) in whole.iter().enumerate() {
         let dir = release.copy();
-        let first = start(dir.path(), move |number| {
+        let first = start(release, dir.path(), move |number| {
             (number == failed || (is_killed && number > failed)).then_some(code)
         })
         .1;
@@ -81,14 +83,14 @@ fn fail_each_operation(release: &Release, code: Errno, is_killed: bool) {
 
 #[test]
 fn a_conversion_that_is_killed_at_any_operation_resumes() {
-    let release = Release::new(5);
+    let release = Release::new();
     fs::write(release.path.join("state-1.damaged"), "").expect("write");
     fail_each_operation(&release, Errno::IO, true);
 }
 
 #[test]
 fn a_conversion_resumes_after_any_one_operation_has_failed() {
-    fail_each_operation(&Release::new(5), Errno::IO, false);
+    fail_each_operation(&Release::new(), Errno::IO, false);
 }
 
 /// Unlike an error of the medium, this one does not say that the copy is damaged.
@@ -99,14 +101,15 @@ fn a_resumed_conversion_resumes_again() {
 
 #[test]
 fn running_out_of_space_at_any_write_removes_the_copy() {
-    let release = Release::new(5);
+    let release = Release::new();
     let (_, whole) = finish(&release, release.copy().path());
     let is_write = |operation: &str| {
         ["create ", "append ", "sync ", CHECKPOINT].iter().any(|write| operation.starts_with(write))
     };
     for (failed, operation) in whole.iter().enumerate().filter(|(_, operation)| is_write(operation)) {
-        let (opened, _) = start(&release.path, move |number| (number == failed).then_some(Errno::NOSPC));
-        assert!(matches!(opened, Err(OpenStateError::NoSpaceToConvert { .. })), "{operation}: {opened:?}");
+        let (opened, _) =
+            start(&release, &release.path, move |number| (number == failed).then_some(Errno::NOSPC));
+        assert!(matches!(opened, Err(ConversionError::NoSpace { .. })), "{operation}: {opened:?}");
         assert_eq!(databases(&release.path), ["state-1"]);
     }
     release.apply_until(120);
