@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn keys_in_messages_are_harmless_to_a_terminal() {
-        assert_eq!(printable(b"\x1b]0;x"), r"\u{1b}]0;x");
+        assert_eq!(printable(b"\x1b]0;x"), r"\x1b]0;x");
         let Failure::Report(report) = not_found(b"a\nb") else { panic!("it is reported") };
         assert_eq!(report.line(), r"kvctl: no key a\nb");
     }

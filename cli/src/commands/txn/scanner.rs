@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::UTF_8;
 use quorumkv_client::Rejection;
 use thiserror::Error;
 
@@ -33,15 +33,9 @@ impl ParseError {
     }
 }
 
-/// Converts UTF-16, and removes a byte-order mark.
+/// Decodes UTF-8, or the encoding that a byte-order mark names.
 pub(super) fn decode(input: &[u8]) -> Result<Cow<'_, str>, ParseError> {
-    // The first character of a transaction is ASCII.
-    let (encoding, mark) = Encoding::for_bom(input).unwrap_or(match *input {
-        [0, 1..=0x7f, ..] => (UTF_16BE, 0),
-        [1..=0x7f, 0, ..] => (UTF_16LE, 0),
-        _ => (UTF_8, 0),
-    });
-    let (text, is_malformed) = encoding.decode_without_bom_handling(&input[mark..]);
+    let (text, encoding, is_malformed) = UTF_8.decode(input);
     let defect = if is_malformed { text.find(char::REPLACEMENT_CHARACTER) } else { text.find('\0') };
     let Some(at) = defect else { return Ok(text) };
     let message = format!(

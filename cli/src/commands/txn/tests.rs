@@ -51,10 +51,14 @@ fn quotes_carry_any_bytes() {
 #[test]
 fn files_from_windows_are_read() {
     let (text, txn) = ("put a é\r\nput b 2\r\n", Txn::new().then([Op::put("a", "é"), Op::put("b", "2")]));
-    for text in [text.to_owned(), format!("\u{feff}{text}")] {
-        check(&text, &txn);
-        check(text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(), &txn);
-        check(text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<_>>(), &txn);
+    let marked = format!("\u{feff}{text}");
+    check(text, &txn);
+    check(&marked, &txn);
+    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let wide = |text: &str| text.encode_utf16().flat_map(to_bytes).collect::<Vec<_>>();
+        check(wide(&marked), &txn);
+        let unmarked = super::scanner::decode(&wide("put a 1")).unwrap_err();
+        assert!(unmarked.message.contains("save the file as UTF-8"), "{unmarked}");
     }
 }
 

@@ -250,7 +250,7 @@ mod tests {
         let history = [put, get, unanswered, elsewhere];
         let page = html(&violation, &history);
         assert!(!page.contains("<script>") && !page.contains("<b>") && !page.contains("<wrong>"), "{page}");
-        assert!(page.contains("&lt;script&gt;&quot;&#39;&amp;\\u{7}"), "{page}");
+        assert!(page.contains("&lt;script&gt;&quot;&#39;&amp;\\x07"), "{page}");
         assert_eq!(page.matches("class=\"op wrong\"").count(), 2);
         assert_eq!(page.matches("class=\"op write open\"").count(), 1);
         assert_eq!(page.matches("client 4").count(), 0, "another key's operation is not drawn");

@@ -1,5 +1,7 @@
 //! Times and users' text, as reports show them.
 
+use quorumkv_values::text::escaped;
+
 /// The maximum number of characters of a value or key in a table.
 const MAX_TEXT_LENGTH: usize = 48;
 
@@ -11,14 +13,6 @@ pub(crate) fn milliseconds(nanoseconds: u64) -> String {
 
 /// A text that fits into a table, without characters that a terminal would interpret.
 pub(crate) fn shortened(text: &str) -> String {
-    let mut short: String = text.chars().take(MAX_TEXT_LENGTH).flat_map(printable).collect();
-    if text.chars().nth(MAX_TEXT_LENGTH).is_some() {
-        short.push('…');
-    }
-    short
-}
-
-fn printable(c: char) -> impl Iterator<Item = char> {
-    let (plain, escaped) = if c.is_control() { (None, Some(c.escape_default())) } else { (Some(c), None) };
-    plain.into_iter().chain(escaped.into_iter().flatten())
+    let start: String = text.chars().take(MAX_TEXT_LENGTH).collect();
+    escaped(start.as_bytes(), false) + if start.len() < text.len() { "…" } else { "" }
 }

@@ -1,42 +1,23 @@
-//! Text that is not plain UTF-8: it begins with a byte-order mark, or is UTF-16 without one.
+//! Text that begins with a byte-order mark.
 
 use std::io::{self, BufRead, Cursor, Read};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 use crate::error::invalid;
 
-/// An encoding to convert from.
-pub(super) struct SourceEncoding {
-    encoding: &'static Encoding,
-    /// The length of the byte-order mark.
-    mark_bytes: usize,
-}
-
-/// Detects the encoding from the start of a text; `None` if it needs no conversion.
-pub(super) fn of(head: &[u8]) -> Option<SourceEncoding> {
-    // The first character of any importable input is ASCII.
-    let (encoding, mark_bytes) = Encoding::for_bom(head).or(match *head {
-        [0, low, ..] if low != 0 => Some((UTF_16BE, 0)),
-        [low, 0, ..] if low != 0 => Some((UTF_16LE, 0)),
-        _ => None,
-    })?;
-    Some(SourceEncoding { encoding, mark_bytes })
-}
-
-impl SourceEncoding {
-    /// The text as UTF-8, without a byte-order mark.
-    pub(super) fn decode<'a>(
-        self,
-        mut input: impl BufRead + Send + 'a,
-    ) -> io::Result<Box<dyn Read + Send + 'a>> {
-        input.read_exact(&mut [0; 3][..self.mark_bytes])?;
-        if self.encoding == UTF_8 {
-            return Ok(Box::new(input));
-        }
-        let decoder = self.encoding.new_decoder_without_bom_handling();
-        Ok(Box::new(Utf16 { input, decoder, decoded: Cursor::default(), state: State::Open }))
+/// The text after its byte-order mark, as UTF-8.
+pub(super) fn decode<'a>(
+    mut input: impl BufRead + Send + 'a,
+    (encoding, mark_bytes): (&'static Encoding, usize),
+) -> io::Result<Box<dyn Read + Send + 'a>> {
+    input.read_exact(&mut [0; 3][..mark_bytes])?;
+    // The readers of records check UTF-8 themselves, and name the line.
+    if encoding == UTF_8 {
+        return Ok(Box::new(input));
     }
+    let decoder = encoding.new_decoder_without_bom_handling();
+    Ok(Box::new(Utf16 { input, decoder, decoded: Cursor::default(), state: State::Open }))
 }
 
 /// Converts UTF-16. Half a character is an error: a replacement character would change a value unnoticed.

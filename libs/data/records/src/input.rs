@@ -1,7 +1,8 @@
-//! Opens a text file in the forms in which people store one: compressed, with a byte-order mark, or as UTF-16.
+//! Opens a text file in the forms in which people store one: compressed, or with a byte-order mark.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use encoding_rs::Encoding;
 use flate2::bufread::MultiGzDecoder;
 
 use crate::encoding;
@@ -28,15 +29,15 @@ pub fn open<'a>(input: impl Read + Send + 'a) -> io::Result<(Vec<u8>, Reader<'a>
     if let Some(refusal) = known_binary(&head) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, Unsupported(refusal)));
     }
-    if let Some(encoding) = encoding::of(&head) {
+    if let Some(mark) = Encoding::for_bom(&head) {
         (head, input) =
-            look_ahead(Box::new(BufReader::with_capacity(BUFFER_BYTES, encoding.decode(input)?)))?;
+            look_ahead(Box::new(BufReader::with_capacity(BUFFER_BYTES, encoding::decode(input, mark)?)))?;
     }
     if let Some(nul) = head.iter().position(|&byte| byte == 0) {
         let line = head[..nul].split(|&byte| byte == b'\n').count() as u64;
         return Err(malformed(
             line,
-            "it has a NUL byte, so it is not text: it is damaged, an archive or a database",
+            "it has a NUL byte, so it is damaged, an archive, a database, or UTF-16 without a byte-order mark",
         ));
     }
     Ok((head, input))

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+pub use quorumkv_values::text::printable;
 use serde::{Deserialize, Serialize};
 
 /// Serializes a value as one line of JSON without control characters.
@@ -26,22 +27,6 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
 /// Decodes the base64 of [`text_or_base64`].
 pub fn from_base64(text: &str) -> Result<Bytes, base64::DecodeError> {
     STANDARD.decode(text).map(Bytes::from)
-}
-
-/// Bytes as text on one line. Control characters and invalid UTF-8 are escaped.
-pub fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if c.is_control() || c == '\\' {
-                text.extend(c.escape_default());
-            } else {
-                text.push(c);
-            }
-        }
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
-    }
-    text
 }
 
 /// Like [`printable`], cut to about `limit` bytes of the original, followed by the total size.
@@ -91,7 +76,8 @@ mod tests {
 
     #[test]
     fn what_is_printed_is_one_line_and_harmless_to_a_terminal() {
-        assert_eq!(printable(b"a\tb\n\x1b[31m\\ \xff\xc3"), r"a\tb\n\u{1b}[31m\\ \xff\xc3");
+        assert_eq!(printable(b"a\tb\n\x1b[31m\\ \xff\xc3"), r"a\tb\n\x1b[31m\\ \xff\xc3");
+        assert_eq!(printable("a\u{202e}b".as_bytes()), r"a\u{202e}b");
         assert_eq!(printable("schön".as_bytes()), "schön");
     }
 

@@ -1,11 +1,15 @@
 //! The differences between two values, line by line.
 
+use std::time::{Duration, Instant};
+
+use similar::{Algorithm, ChangeTag, capture_diff_slices_deadline};
+
 use crate::json;
 use crate::kubernetes::Object;
 use crate::text::{escaped, hex_dump, is_text};
 
-/// With more added and removed lines, all from the first difference to the last count as replaced.
-const MAX_EDITS: usize = 1_000;
+/// How long the shortest edit script is searched for. After that, the remaining lines count as replaced.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 /// The number of unchanged lines around a change.
 const CONTEXT: usize = 3;
@@ -66,56 +70,12 @@ fn split(text: &str) -> Vec<&str> {
 }
 
 pub(crate) fn compare<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(Change, &'a str)> {
-    let head = common(old.iter(), new.iter());
-    let tail = common(old[head..].iter().rev(), new[head..].iter().rev());
-    let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
-    let middle = align(removed, added)
-        .unwrap_or_else(|| marked(Change::Removed, removed).chain(marked(Change::Added, added)).collect());
-    marked(Change::Kept, &old[..head])
-        .chain(middle)
-        .chain(marked(Change::Kept, &old[old.len() - tail..]))
-        .collect()
-}
-
-/// The shortest edit script, by Myers' algorithm. `reach[edits][removals]` is the furthest position in `old` after that
-/// many edits, of which that many are removals.
-fn align<'a>(old: &[&'a str], new: &[&'a str]) -> Option<Vec<(Change, &'a str)>> {
-    let last_edit = |row: &[usize], removals: usize| {
-        if removals == 0 || row.get(removals).is_some_and(|&at| at > row[removals - 1]) {
-            (Change::Added, row[removals])
-        } else {
-            (Change::Removed, row[removals - 1] + 1)
-        }
+    let edits = capture_diff_slices_deadline(Algorithm::Myers, old, new, Some(Instant::now() + SEARCH_TIME));
+    let change = |tag| match tag {
+        ChangeTag::Equal => Change::Kept,
+        ChangeTag::Delete => Change::Removed,
+        ChangeTag::Insert => Change::Added,
     };
-    let mut reach: Vec<Vec<usize>> = Vec::new();
-    let mut removals = (0..=MAX_EDITS).find_map(|edits| {
-        let advance = |removals| {
-            let at = reach.last().map_or(0, |row| last_edit(row, removals).1);
-            at + common(old.iter().skip(at), new.iter().skip(at + edits - 2 * removals))
-        };
-        let row: Vec<usize> = (0..=edits).map(advance).collect();
-        let end = (0..=edits)
-            .find(|&removals| row[removals] == old.len() && old.len() + edits == new.len() + 2 * removals);
-        reach.push(row);
-        end
-    })?;
-    let mut lines = Vec::new();
-    for edits in (1..reach.len()).rev() {
-        let (change, at) = last_edit(&reach[edits - 1], removals);
-        lines.extend(marked(Change::Kept, &old[at..reach[edits][removals]]).rev());
-        lines.push((
-            change,
-            if change == Change::Removed { old[at - 1] } else { new[at + edits - 2 * removals - 1] },
-        ));
-        removals -= usize::from(change == Change::Removed);
-    }
-    Some(marked(Change::Kept, &old[..reach[0][0]]).chain(lines.into_iter().rev()).collect())
-}
-
-fn common<T: PartialEq>(old: impl Iterator<Item = T>, new: impl Iterator<Item = T>) -> usize {
-    old.zip(new).take_while(|(old, new)| old == new).count()
-}
-
-fn marked<'a>(change: Change, lines: &[&'a str]) -> impl DoubleEndedIterator<Item = (Change, &'a str)> {
-    lines.iter().map(move |&line| (change, line))
+    let lines = edits.iter().flat_map(|edit| edit.iter_changes(old, new));
+    lines.map(|line| (change(line.tag()), line.value())).collect()
 }

@@ -31,6 +31,11 @@ pub fn escaped(bytes: &[u8], keeps_lines: bool) -> String {
     text
 }
 
+/// Like [`escaped`], on one line. Backslashes are doubled, so different bytes give different text.
+pub fn printable(bytes: &[u8]) -> String {
+    Vec::from_iter(bytes.split(|&byte| byte == b'\\').map(|part| escaped(part, false))).join(r"\\")
+}
+
 /// Escapes only the bidirectional controls.
 pub fn bidi_escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());

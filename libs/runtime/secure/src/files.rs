@@ -46,22 +46,23 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The text of a file in UTF-8, or in UTF-16, as PowerShell redirects output. Other bytes become U+FFFD.
+/// A file as UTF-8, or in the encoding that its byte-order mark names. Other bytes become U+FFFD, because bundles of
+/// certificates have comments in any encoding.
+pub(crate) fn decode(path: &Path) -> Result<String, FileError> {
+    let bytes = read(path).map_err(|error| FileError::new(path, error))?;
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+}
+
+/// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as PowerShell redirects output.
 ///
 /// # Errors
-/// It cannot be read, or is larger than 16 MiB.
+/// It cannot be read, is larger than 16 MiB, or is not text.
 pub fn read_text(path: &Path) -> Result<String, FileError> {
-    let bytes = read(path).map_err(|error| FileError::new(path, error))?;
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    Ok(match &*bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [1..=0x7f, 0, _, 0, _, 0, ..] => utf16(&bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, 0, _, 0, ..] => utf16(&bytes, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    })
+    let text = decode(path)?;
+    if text.contains('\0') {
+        return Err(FileError::new(path, "it has a NUL byte, so it is not text: save it as UTF-8"));
+    }
+    Ok(text)
 }
 
 /// The lines of a text, which end with LF, CR LF or CR. Concatenated files have byte order marks within, and those
@@ -73,7 +74,7 @@ pub(crate) fn lines(text: &str) -> impl Iterator<Item = &str> {
 
 /// PEM text without the indentation that it gets in YAML, and the byte order marks of concatenated files.
 fn read_pem(path: &Path) -> Result<String, FileError> {
-    let text = read_text(path)?.replace('\u{feff}', "\n").replace("----------", "-----\n-----");
+    let text = decode(path)?.replace('\u{feff}', "\n").replace("----------", "-----\n-----");
     Ok(lines(&text).flat_map(|line| [line.trim(), "\n"]).collect())
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use ring::rand::{SecureRandom, SystemRandom};
 use subtle::ConstantTimeEq;
 
-use crate::files::{FileError, lines, read_text};
+use crate::files::{FileError, decode, lines, read_text};
 
 /// Marks a generated secret, so that scanners for leaked credentials can find it.
 const PREFIX: &str = "qkv_";
@@ -46,7 +46,7 @@ impl Secret {
 
     /// The one or two secrets that the nodes of a cluster share.
     pub(crate) fn read_shared(path: &Path) -> Result<Vec<Self>, FileError> {
-        let text = read_text(path)?;
+        let text = decode(path)?;
         let mut secrets = Self::of_lines(lines(&text));
         // A lone CR may be a part of another secret, which nodes of all releases have to read alike.
         if !secrets.iter().all(Self::is_generated) {

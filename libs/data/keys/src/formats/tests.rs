@@ -31,7 +31,7 @@ fn two() -> Result<Vec<(String, String)>, String> {
 }
 
 fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-    text.encode_utf16().flat_map(to_bytes).collect()
+    format!("\u{feff}{text}").encode_utf16().flat_map(to_bytes).collect()
 }
 
 fn gzip(text: &[u8]) -> Vec<u8> {
@@ -64,9 +64,10 @@ fn a_file_gives_the_same_however_it_was_saved() {
         assert_eq!(import(format!("\u{feff}{text}")), two());
         assert_eq!(import(text.replace('\n', "\r\n")), two());
         assert_eq!(import(format!("\n\n{text}")), two());
-        for mark in ["", "\u{feff}"] {
-            assert_eq!(import(utf16(&format!("{mark}{text}"), u16::to_le_bytes)), two());
-            assert_eq!(import(utf16(&format!("{mark}{text}"), u16::to_be_bytes)), two());
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let wide = utf16(text, to_bytes);
+            assert_eq!(import(&wide[..]), two());
+            assert!(import(&wide[2..]).unwrap_err().contains("UTF-16 without a byte-order mark"));
         }
     }
 }

@@ -30,7 +30,8 @@ fn backup() {
     GzEncoder::new(KEYS_ONLY.as_bytes(), Compression::fast())
         .read_to_end(&mut packed)
         .expect("memory is read");
-    samples.extend([packed, KEYS_ONLY.encode_utf16().flat_map(u16::to_le_bytes).collect()]);
+    samples
+        .extend([packed, format!("\u{feff}{KEYS_ONLY}").encode_utf16().flat_map(u16::to_le_bytes).collect()]);
     samples.extend(rare_members().map(String::into_bytes));
     fuzz!(samples, |case: &mut Case| {
         match decode(&case.bytes) {

@@ -67,16 +67,19 @@ fn files_are_read_as_people_save_them() {
     let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let indented = format!("subject=x\n{}", clean.replace('\n', " \n    "));
-    let unmarked = clean.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let classic_mac = indented.replace('\n', "\r").into_bytes();
-    for saved in [windows.into_bytes(), utf16, unmarked, classic_mac, indented.into_bytes()] {
+    for saved in [windows.into_bytes(), utf16, classic_mac, indented.into_bytes()] {
         fs::write(&path, saved).unwrap();
         assert_eq!(files::certificates(&path).unwrap(), expected);
     }
     fs::write(&path, clean.trim_end().repeat(2)).unwrap();
     assert_eq!(files::certificates(&path).unwrap().len(), 2, "concatenated without a final newline");
-    fs::write(&path, &expected[0]).unwrap();
-    assert!(files::certificates(&path).unwrap_err().to_string().contains("must be PEM"));
+    let unmarked = Vec::from_iter(clean.encode_utf16().flat_map(u16::to_be_bytes));
+    for refused in [&expected[0][..], &unmarked] {
+        fs::write(&path, refused).unwrap();
+        assert!(files::certificates(&path).unwrap_err().to_string().contains("must be PEM"));
+        assert!(files::read_text(&path).unwrap_err().to_string().contains("save it as UTF-8"));
+    }
 }
 
 #[test]
