@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use quorumkv_zookeeper::HostPort;
+
 use crate::EnrolPolicy;
-use crate::HostPort;
 
 /// A znode of the election: `<host:port>_<sequence>`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use quorumkv_zookeeper::Session;
 use tokio::time::timeout;
 
-use crate::registry::parse_id;
-use crate::{Coordinator, RegistryError};
+use crate::Coordinator;
+use crate::registry::{RegistryError, parse_id};
 
 /// The characters of a URL that are escaped in the name of a znode.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b':').remove(b'-');

@@ -16,7 +16,7 @@
 //! | `etcd/<node id>_<escaped URL>` | persistent | no data; the node serves etcd's API at that URL |
 //! | `consoles/<node id>_<escaped URL>` | persistent | no data; the node serves its console at that URL |
 //!
-//! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`Event`]s are its
+//! One task owns the session ([`Coordinator::start`]); [`Coordinator`] is its handle and [`ElectionEvent`]s are its
 //! output. `candidates` has the decisions (pure functions), `enrolment` maintains this node's znode, `epochs`,
 //! `registry` and `client_urls` manage the other znodes, and `task` has the loop. The session is in
 //! `quorumkv-zookeeper`.
@@ -75,7 +75,7 @@ pub struct Config {
     /// The timeout of one ZooKeeper operation. It is extended to a multiple of the usual latency if that is
     /// high.
     pub operation_timeout: Duration,
-    /// How often to check the election although no watch has fired. This refreshes [`Event::Leader`] where
+    /// How often to check the election although no watch has fired. This refreshes [`ElectionEvent::Leader`] where
     /// neither neighbour has changed, and compensates for a lost watch.
     pub audit_interval: Duration,
     /// The address of this node, and its name in the election. No two nodes may share it.
@@ -122,7 +122,7 @@ impl Config {
 
 /// Events, in the order in which they happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ElectionEvent {
     /// The session has changed.
     Session(SessionState),
     /// Our znode is the lowest, so this node should take over.
@@ -221,7 +221,7 @@ impl Coordinator {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn start(config: Config, tasks: &Tasks) -> (Self, mpsc::Receiver<Event>) {
+    pub fn start(config: Config, tasks: &Tasks) -> (Self, mpsc::Receiver<ElectionEvent>) {
         let (events_in, events) = mpsc::channel(QUEUED_EVENTS);
         let (requests, requests_out) = mpsc::channel(QUEUED_REQUESTS);
         let (policy, policy_out) =

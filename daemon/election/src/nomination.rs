@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorumkv_zookeeper::Session;
 
+use crate::Coordinator;
 use crate::candidates::Listing;
-use crate::{Coordinator, RegistryError};
+use crate::registry::RegistryError;
 
 impl Coordinator {
     /// Deletes the znodes before that of `address`, if it has one. Their owners enrol again at the tail. Idempotent.

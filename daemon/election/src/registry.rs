@@ -8,14 +8,13 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorumkv_links::starts::Starts;
 use quorumkv_zookeeper::backoff;
-use quorumkv_zookeeper::{OperationError, Session};
+use quorumkv_zookeeper::{HostPort, OperationError, Session};
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::Coordinator;
-use crate::HostPort;
 
 /// Why a call to ZooKeeper failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -107,7 +106,8 @@ impl Registry {
         let mut reason = "no ZooKeeper session".to_owned();
         let persist = async {
             let mut sessions = self.session.clone();
-            for delay in backoff(self.retry_cap) {
+            let mut backoff = backoff(self.retry_cap);
+            loop {
                 let session = match sessions.wait_for(Option::is_some).await {
                     Ok(session) => session.clone(),
                     Err(_) => return Err(RegistryError::Withdrawn { call }),
@@ -123,9 +123,8 @@ impl Registry {
                         reason = error.to_string();
                     }
                 }
-                sleep(delay).await;
+                sleep(backoff.pause()).await;
             }
-            Err(RegistryError::Withdrawn { call })
         };
         let mut stop = self.stop.clone();
         tokio::select! {

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_zookeeper::SessionInfo;
-use quorumkv_zookeeper::{
-    Expired, LatencyEstimator, OperationError, REMINDER_INTERVAL, Reminder, Session, backoff, establish,
-};
+use quorumkv_zookeeper::{Expired, LatencyEstimator, OperationError, Reminder, Session, backoff, establish};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
+use crate::Config;
+use crate::ElectionEvent;
+use crate::EnrolPolicy;
+use crate::ResignError;
+use crate::SessionState;
 use crate::enrolment::{Enrolment, PAUSE, Watches};
 use crate::epochs::Epochs;
-use crate::{Config, EnrolPolicy, Event, ResignError, SessionState};
 
 /// Logs a change of the session or its znode. With a node's own keeper that is routine: each restart of a
 /// peer ends all sessions.
@@ -57,7 +59,7 @@ pub(crate) struct PolicySince {
 
 /// The task's ends of the handle's channels.
 pub(crate) struct Channels {
-    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) events: mpsc::Sender<ElectionEvent>,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) policy: watch::Receiver<PolicySince>,
     /// The session, for the operations of the handle.
@@ -233,7 +235,7 @@ impl CoordinationTask {
             let wake = match self.step(session).await {
                 Ok(wake) => {
                     (failed, unanswered) = (0, 0);
-                    delays = backoff(self.config.sessions().retry_cap());
+                    delays.reset();
                     wake
                 }
                 Err(_) if session.is_broken() => Wake::Broken,
@@ -255,7 +257,7 @@ impl CoordinationTask {
                     }
                     tokio::select! {
                         () = session.broken() => Wake::Broken,
-                        () = sleep(delays.next().unwrap_or(REMINDER_INTERVAL)) => Wake::Look,
+                        () = sleep(delays.pause()) => Wake::Look,
                     }
                 }
             };
@@ -347,28 +349,28 @@ impl CoordinationTask {
         if self.elected != leads {
             if let Some(znode) = self.elected.take() {
                 log_session!(self, info, znode, "no longer first in the election");
-                self.emit(Event::Unseated).await;
+                self.emit(ElectionEvent::Unseated).await;
             }
             if let Some(znode) = leads {
                 log_session!(self, info, znode, "first in the election");
                 self.elected = Some(znode);
-                self.emit(Event::Elected).await;
+                self.emit(ElectionEvent::Elected).await;
             }
         }
         if self.leader.as_ref() != Some(&self.enrolment.leader) {
             self.leader = Some(self.enrolment.leader.clone());
-            self.emit(Event::Leader(self.enrolment.leader.clone())).await;
+            self.emit(ElectionEvent::Leader(self.enrolment.leader.clone())).await;
         }
     }
 
     async fn report_session(&mut self, state: SessionState) {
         if self.said != Some(state) {
             self.said = Some(state);
-            self.emit(Event::Session(state)).await;
+            self.emit(ElectionEvent::Session(state)).await;
         }
     }
 
-    async fn emit(&self, event: Event) {
+    async fn emit(&self, event: ElectionEvent) {
         debug!(?event, "coordination");
         // If nobody receives the event, the node is stopping, and will stop this task.
         let _ = self.channels.events.send(event).await;

@@ -65,7 +65,7 @@ impl Signals {
 }
 
 /// An event to handle.
-enum Event {
+enum ClusterEvent {
     ProbeResult(Observation),
     Ended(usize, ExitCause),
     RestartDue(usize),
@@ -152,17 +152,17 @@ impl<'a> Cluster<'a> {
         self.write_process_file();
         loop {
             match self.next(&mut signals).await {
-                Event::ProbeResult(observation) => self.seen(&observation),
-                Event::Ended(node, cause) => self.ended(node, &cause)?,
-                Event::RestartDue(node) => self.restart(node),
-                Event::KeeperFailed(reason) => self.keeper_failed(reason).await?,
-                Event::KeeperDue => self.restart_keeper().await,
-                Event::Reminder => self.printer.print_all(&self.reminder.turn(self.reporter.waits())),
-                Event::PollFaultInjection => {
+                ClusterEvent::ProbeResult(observation) => self.seen(&observation),
+                ClusterEvent::Ended(node, cause) => self.ended(node, &cause)?,
+                ClusterEvent::RestartDue(node) => self.restart(node),
+                ClusterEvent::KeeperFailed(reason) => self.keeper_failed(reason).await?,
+                ClusterEvent::KeeperDue => self.restart_keeper().await,
+                ClusterEvent::Reminder => self.printer.print_all(&self.reminder.turn(self.reporter.waits())),
+                ClusterEvent::PollFaultInjection => {
                     self.poll_fault_injection();
                     self.poll_buttons();
                 }
-                Event::Stop(name) => {
+                ClusterEvent::Stop(name) => {
                     self.printer.print(&format!("{name}: stopping the nodes"));
                     return Ok(());
                 }
@@ -170,7 +170,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    async fn next(&mut self, signals: &mut Signals) -> Event {
+    async fn next(&mut self, signals: &mut Signals) -> ClusterEvent {
         let restart = self.due.iter().min_by_key(|(_, due)| **due).map(|(&node, &due)| (node, due));
         let restart_due = async {
             match restart {
@@ -189,14 +189,14 @@ impl<'a> Cluster<'a> {
             }
         };
         tokio::select! {
-            name = signals.next() => Event::Stop(name),
-            reason = self.coordination.failed() => Event::KeeperFailed(reason),
-            (node, cause) = wait_for_exit(&mut self.processes) => Event::Ended(node, cause),
-            node = restart_due => Event::RestartDue(node),
-            () = keeper_due => Event::KeeperDue,
-            Some(observation) = self.observations.recv() => Event::ProbeResult(observation),
-            _ = self.looks.tick() => Event::PollFaultInjection,
-            _ = self.turns.tick(), if !self.reporter.has_started() => Event::Reminder,
+            name = signals.next() => ClusterEvent::Stop(name),
+            reason = self.coordination.failed() => ClusterEvent::KeeperFailed(reason),
+            (node, cause) = wait_for_exit(&mut self.processes) => ClusterEvent::Ended(node, cause),
+            node = restart_due => ClusterEvent::RestartDue(node),
+            () = keeper_due => ClusterEvent::KeeperDue,
+            Some(observation) = self.observations.recv() => ClusterEvent::ProbeResult(observation),
+            _ = self.looks.tick() => ClusterEvent::PollFaultInjection,
+            _ = self.turns.tick(), if !self.reporter.has_started() => ClusterEvent::Reminder,
         }
     }
 

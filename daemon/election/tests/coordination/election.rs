@@ -1,6 +1,6 @@
 //! The leader is the owner of the lowest znode, and another one when that goes.
 
-use kvd_election::{Event, SessionState};
+use kvd_election::{ElectionEvent, SessionState};
 use zookeeper_client::{Acls, CreateMode};
 
 use crate::node::{LONG_SESSION, Node, Observer, WAIT_TIMEOUT};
@@ -9,7 +9,7 @@ use crate::shared_zookeeper;
 /// Three nodes that have enrolled in the order of their ports, the first elected.
 async fn three(observer: &Observer) -> [Node; 3] {
     let mut a = Node::start(&observer.place, 5000).await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     let b = Node::start(&observer.place, 5001).await;
     observer.until_candidates(&[&a, &b]).await;
     let c = Node::start(&observer.place, 5002).await;
@@ -17,8 +17,8 @@ async fn three(observer: &Observer) -> [Node; 3] {
     [a, b, c]
 }
 
-fn leader(node: &Node) -> Event {
-    Event::Leader(Some(node.address.to_string()))
+fn leader(node: &Node) -> ElectionEvent {
+    ElectionEvent::Leader(Some(node.address.to_string()))
 }
 
 #[tokio::test]
@@ -27,22 +27,25 @@ async fn lowest_leads_and_each_departure_elects_the_next() {
     let observer = Observer::connect(&zookeeper.connect_string(), "departures").await;
     let [mut a, mut b, mut c] = three(&observer).await;
     a.until(&leader(&a)).await;
-    assert!(!b.until(&leader(&a)).await.contains(&Event::Elected));
-    assert!(!c.until(&leader(&a)).await.contains(&Event::Elected));
+    assert!(!b.until(&leader(&a)).await.contains(&ElectionEvent::Elected));
+    assert!(!c.until(&leader(&a)).await.contains(&ElectionEvent::Elected));
 
     // A withdrawn node's znode is gone when the call returns, so no session has to expire.
     a.withdraw().await;
     observer.until_candidates(&[&b, &c]).await;
-    b.until(&Event::Elected).await;
+    b.until(&ElectionEvent::Elected).await;
 
     b.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
-    c.until(&Event::Elected).await;
+    c.until(&ElectionEvent::Elected).await;
     observer.until_candidates(&[&c, &b]).await;
-    b.until(&Event::Unseated).await;
+    b.until(&ElectionEvent::Unseated).await;
     b.until(&leader(&c)).await;
 
     c.withdraw().await;
-    assert!(!b.until(&Event::Elected).await.contains(&Event::Unseated), "each Unseated ends one Elected");
+    assert!(
+        !b.until(&ElectionEvent::Elected).await.contains(&ElectionEvent::Unseated),
+        "each Unseated ends one Elected"
+    );
     b.withdraw().await;
     assert_eq!(observer.candidates().await, Vec::<String>::new());
 }
@@ -52,11 +55,11 @@ async fn a_node_alone_that_resigns_leads_again() {
     let zookeeper = shared_zookeeper();
     let observer = Observer::connect(&zookeeper.connect_string(), "alone").await;
     let mut a = Node::start(&observer.place, 5000).await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     let first = observer.lowest().await;
     a.coordinator.resign(WAIT_TIMEOUT).await.expect("resign");
-    a.until(&Event::Unseated).await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Unseated).await;
+    a.until(&ElectionEvent::Elected).await;
     assert_ne!(observer.lowest().await, first);
     a.withdraw().await;
 }
@@ -67,13 +70,13 @@ async fn a_node_that_restarts_gets_another_session_and_enrols_at_the_tail() {
     let observer = Observer::connect(&zookeeper.connect_string(), "anew").await;
     let mut a = Node::start(&observer.place, 5000).await;
     let session = a.until_connected().await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     let mut b = Node::start(&observer.place, 5001).await;
     observer.until_candidates(&[&a, &b]).await;
     a.coordinator.renew_session();
-    a.until(&Event::Session(SessionState::Lost)).await;
+    a.until(&ElectionEvent::Session(SessionState::Lost)).await;
     assert_ne!(a.until_connected().await, session);
-    b.until(&Event::Elected).await;
+    b.until(&ElectionEvent::Elected).await;
     observer.until_candidates(&[&b, &a]).await;
     for node in [a, b] {
         node.withdraw().await;
@@ -86,8 +89,8 @@ async fn a_znode_deleted_by_someone_else_unseats_and_its_node_enrols_at_the_tail
     let observer = Observer::connect(&zookeeper.connect_string(), "deleted").await;
     let [mut a, mut b, c] = three(&observer).await;
     observer.client.delete(&observer.lowest().await, None).await.expect("delete the leader's znode");
-    a.until(&Event::Unseated).await;
-    b.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Unseated).await;
+    b.until(&ElectionEvent::Elected).await;
     observer.until_candidates(&[&b, &c, &a]).await;
     for node in [a, b, c] {
         node.withdraw().await;
@@ -102,7 +105,7 @@ async fn a_departing_follower_causes_no_election_and_its_successor_keeps_watchin
     b.withdraw().await;
     observer.until_candidates(&[&a, &c]).await;
     a.withdraw().await;
-    c.until(&Event::Elected).await;
+    c.until(&ElectionEvent::Elected).await;
     c.withdraw().await;
 }
 
@@ -112,12 +115,12 @@ async fn a_restarted_node_removes_the_znode_of_its_former_session() {
     let mut observer = Observer::connect(&zookeeper.connect_string(), "restarted").await;
     observer.place.session_timeout = LONG_SESSION;
     let mut former = Node::start(&observer.place, 5000).await;
-    former.until(&Event::Elected).await;
+    former.until(&ElectionEvent::Elected).await;
     let left_behind = observer.lowest().await;
     former.proxy.cut();
 
     let mut restarted = Node::start(&observer.place, 5000).await;
-    restarted.until(&Event::Elected).await;
+    restarted.until(&ElectionEvent::Elected).await;
     observer.until_candidates(&[&restarted]).await;
     assert_ne!(observer.lowest().await, left_behind);
     restarted.withdraw().await;
@@ -134,6 +137,6 @@ async fn znodes_that_are_not_candidates_are_ignored() {
         observer.client.create(&format!("{path}/{name}"), &[], &options).await.expect("create");
     }
     let mut a = Node::start(&observer.place, 5000).await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     a.withdraw().await;
 }

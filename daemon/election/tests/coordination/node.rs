@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvd_election::{Config, Coordinator, Event, HostPort, SessionState};
+use kvd_election::{Config, Coordinator, ElectionEvent, HostPort, SessionState};
 use quorumkv_links::Tasks;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -14,7 +14,7 @@ use crate::proxy::Proxy;
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A ZooKeeper, and a part of its tree that no other test uses, in this run or another.
-pub(crate) struct ValuePointer {
+pub(crate) struct Subtree {
     servers: String,
     /// Other servers for the nodes, each as `host:port,`.
     pub(crate) before: String,
@@ -27,7 +27,7 @@ pub(crate) struct ValuePointer {
 /// A session that a test with this timeout never sees expire.
 pub(crate) const LONG_SESSION: Duration = Duration::from_secs(60);
 
-impl ValuePointer {
+impl Subtree {
     pub(crate) fn new(connect_string: &str, test: &str) -> Self {
         let (servers, above) =
             connect_string.split_at(connect_string.find('/').unwrap_or(connect_string.len()));
@@ -47,20 +47,20 @@ pub(crate) struct Node {
     pub(crate) coordinator: Coordinator,
     pub(crate) proxy: Proxy,
     pub(crate) address: HostPort,
-    events: mpsc::Receiver<Event>,
+    events: mpsc::Receiver<ElectionEvent>,
     tasks: Tasks,
 }
 
 impl Node {
     /// A node that contends, called 127.0.0.1:`port`.
-    pub(crate) async fn start(place: &ValuePointer, port: u16) -> Self {
+    pub(crate) async fn start(place: &Subtree, port: u16) -> Self {
         let node = Self::start_cut_off(place, port).await;
         node.proxy.restore();
         node
     }
 
     /// The same, without a connection until its proxy is restored.
-    pub(crate) async fn start_cut_off(place: &ValuePointer, port: u16) -> Self {
+    pub(crate) async fn start_cut_off(place: &Subtree, port: u16) -> Self {
         let proxy = Proxy::to(&place.servers).await.expect("open a proxy on loopback");
         proxy.cut();
         let address: HostPort = format!("127.0.0.1:{port}").parse().expect("an address");
@@ -77,12 +77,12 @@ impl Node {
     }
 
     /// The next event, whatever it is.
-    pub(crate) async fn event(&mut self) -> Event {
+    pub(crate) async fn event(&mut self) -> ElectionEvent {
         timeout(WAIT_TIMEOUT, self.events.recv()).await.expect("an event in time").expect("the owner runs")
     }
 
     /// Skips events until the wanted one. Returns the skipped ones.
-    pub(crate) async fn until(&mut self, wanted: &Event) -> Vec<Event> {
+    pub(crate) async fn until(&mut self, wanted: &ElectionEvent) -> Vec<ElectionEvent> {
         let mut skipped = Vec::new();
         loop {
             match self.event().await {
@@ -95,14 +95,14 @@ impl Node {
     /// Waits for a session; returns its id.
     pub(crate) async fn until_connected(&mut self) -> i64 {
         loop {
-            if let Event::Session(SessionState::Connected { session }) = self.event().await {
+            if let ElectionEvent::Session(SessionState::Connected { session }) = self.event().await {
                 return session;
             }
         }
     }
 
     /// All that has been said and not been read.
-    pub(crate) fn events_so_far(&mut self) -> Vec<Event> {
+    pub(crate) fn events_so_far(&mut self) -> Vec<ElectionEvent> {
         std::iter::from_fn(|| self.events.try_recv().ok()).collect()
     }
 
@@ -117,13 +117,13 @@ impl Node {
 /// A client of the test itself, which sees the nodes' znodes.
 pub(crate) struct Observer {
     pub(crate) client: Client,
-    pub(crate) place: ValuePointer,
+    pub(crate) place: Subtree,
 }
 
 impl Observer {
     /// Connects to the ZooKeeper of a test called `test`.
     pub(crate) async fn connect(connect_string: &str, test: &str) -> Self {
-        let place = ValuePointer::new(connect_string, test);
+        let place = Subtree::new(connect_string, test);
         let connector = Client::connector().with_session_timeout(WAIT_TIMEOUT);
         let client = connector.connect(&place.servers).await.expect("connect to the ZooKeeper of the test");
         Self { client, place }

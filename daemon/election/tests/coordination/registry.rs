@@ -7,13 +7,13 @@ use kvd_election::{AllocateEpochError, Members};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use tokio::task::JoinSet;
 
-use crate::node::{Node, Observer, ValuePointer, WAIT_TIMEOUT};
+use crate::node::{Node, Observer, Subtree, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 const NODES: u16 = 8;
 
 async fn nodes(zookeeper: &ZooKeeper, test: &str) -> Vec<Node> {
-    let place = ValuePointer::new(&zookeeper.connect_string(), test);
+    let place = Subtree::new(&zookeeper.connect_string(), test);
     let mut nodes = Vec::new();
     for i in 0..NODES {
         nodes.push(Node::start(&place, 5000 + i).await);

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvd_election::{Event, SessionState};
+use kvd_election::{ElectionEvent, SessionState};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
 use crate::node::{LONG_SESSION, Node, Observer, WAIT_TIMEOUT};
@@ -30,7 +30,7 @@ async fn enrol(observer: &Observer) -> (Vec<Node>, Vec<i64>) {
     for port in 5000..5003 {
         let mut node = Node::start(&observer.place, port).await;
         sessions.push(node.until_connected().await);
-        node.until(&Event::Leader(Some("127.0.0.1:5000".to_owned()))).await;
+        node.until(&ElectionEvent::Leader(Some("127.0.0.1:5000".to_owned()))).await;
         nodes.push(node);
     }
     (nodes, sessions)
@@ -47,20 +47,20 @@ async fn servers_stopped_for_longer_than_every_session_change_nothing() {
 
     control(&zookeeper, ZooKeeper::stop_all).await;
     for node in &mut nodes {
-        node.until(&Event::Session(SessionState::Lost)).await;
+        node.until(&ElectionEvent::Session(SessionState::Lost)).await;
     }
-    assert_eq!(nodes[0].event().await, Event::Unseated);
+    assert_eq!(nodes[0].event().await, ElectionEvent::Unseated);
     control(&zookeeper, ZooKeeper::start_all).await;
 
     // The servers still know the sessions, and each node asks for its own before it asks for a new one.
     for (node, session) in nodes.iter_mut().zip(sessions) {
         assert_eq!(node.until_connected().await, session);
     }
-    nodes[0].until(&Event::Elected).await;
+    nodes[0].until(&ElectionEvent::Elected).await;
     let observer = observer.elsewhere(&zookeeper.connect_string()).await;
     observer.until_candidates(&nodes.iter().collect::<Vec<_>>()).await;
     for mut node in nodes.drain(1..) {
-        assert!(!node.events_so_far().contains(&Event::Elected));
+        assert!(!node.events_so_far().contains(&ElectionEvent::Elected));
         node.withdraw().await;
     }
 }
@@ -73,7 +73,7 @@ async fn a_zookeeper_that_has_lost_everything_is_filled_again() {
     let epoch = nodes[0].coordinator.allocate_epoch(17, WAIT_TIMEOUT).await.expect("allocate an epoch");
     control(&zookeeper, ZooKeeper::stop_all).await;
     for node in &mut nodes {
-        node.until(&Event::Session(SessionState::Lost)).await;
+        node.until(&ElectionEvent::Session(SessionState::Lost)).await;
     }
     drop(zookeeper);
 
@@ -88,11 +88,11 @@ async fn a_zookeeper_that_has_lost_everything_is_filled_again() {
     }
     let first = observer.candidates().await.remove(0);
     let elected = nodes.iter_mut().find(|node| node.address.to_string() == first).expect("one of ours leads");
-    elected.until(&Event::Elected).await;
+    elected.until(&ElectionEvent::Elected).await;
     // The counter begins again. The caller's highest epoch keeps it rising.
     assert_eq!(elected.coordinator.allocate_epoch(epoch, WAIT_TIMEOUT).await, Ok(epoch + 1));
     for node in &mut nodes {
-        assert!(!node.events_so_far().contains(&Event::Elected), "only the lowest is elected");
+        assert!(!node.events_so_far().contains(&ElectionEvent::Elected), "only the lowest is elected");
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use kvd_election::{Event, SessionState};
+use kvd_election::{ElectionEvent, SessionState};
 use tokio::net::TcpListener;
 
-use crate::node::{LONG_SESSION, Node, Observer, ValuePointer, WAIT_TIMEOUT};
+use crate::node::{LONG_SESSION, Node, Observer, Subtree, WAIT_TIMEOUT};
 use crate::shared_zookeeper;
 
 /// Takes this long for a response, which is more than everything else here together.
@@ -15,11 +15,11 @@ const ROUND_TRIP: Duration = Duration::from_secs(1);
 async fn responses_that_take_longer_than_any_limit_are_waited_for_all_the_same() {
     let zookeeper = shared_zookeeper();
     // With such a session, 0.8 s is long.
-    let place = ValuePointer::new(&zookeeper.connect_string(), "slower");
+    let place = Subtree::new(&zookeeper.connect_string(), "slower");
     let mut a = Node::start_cut_off(&place, 5000).await;
     a.proxy.slow_down(ROUND_TRIP * 3 / 2);
     a.proxy.restore();
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     let short = Duration::from_millis(100);
     assert_eq!(a.coordinator.allocate_epoch(0, short).await, Ok(1));
     // Its session outlives many times its timeout with a ZooKeeper that is near.
@@ -36,9 +36,9 @@ async fn a_connection_on_which_no_answer_comes_is_replaced() {
     observer.place.session_timeout = Duration::from_secs(10);
     let mut a = Node::start(&observer.place, 5000).await;
     let session = a.until_connected().await;
-    a.until(&Event::Elected).await;
+    a.until(&ElectionEvent::Elected).await;
     a.proxy.slow_down(WAIT_TIMEOUT * 100);
-    a.until(&Event::Session(SessionState::Disconnected)).await;
+    a.until(&ElectionEvent::Session(SessionState::Disconnected)).await;
     a.proxy.slow_down(Duration::ZERO);
     assert_eq!(a.until_connected().await, session);
     a.withdraw().await;
@@ -53,9 +53,9 @@ mod timed {
         let mut observer = Observer::connect(&zookeeper.connect_string(), "far").await;
         observer.place.session_timeout = LONG_SESSION;
         let mut a = Node::start(&observer.place, 5000).await;
-        a.until(&Event::Elected).await;
+        a.until(&ElectionEvent::Elected).await;
         let mut b = Node::start(&observer.place, 5001).await;
-        b.until(&Event::Leader(Some(a.address.to_string()))).await;
+        b.until(&ElectionEvent::Leader(Some(a.address.to_string()))).await;
         observer.until_candidates(&[&a, &b]).await;
         // There has been an epoch before, which b has looked at.
         b.coordinator.allocate_epoch(0, WAIT_TIMEOUT).await.expect("allocate an epoch");
@@ -65,7 +65,7 @@ mod timed {
         // Without knowledge of the round trip, this would time out before the first response.
         let patience = ROUND_TRIP * 3 / 2;
         assert_eq!(b.coordinator.depose(a.address.to_string(), patience).await, Ok(true));
-        b.until(&Event::Elected).await;
+        b.until(&ElectionEvent::Elected).await;
         b.coordinator.allocate_epoch(1, patience).await.expect("allocate an epoch");
         let took = started.elapsed();
         assert!(took < ROUND_TRIP * 2, "{took:?}");
@@ -83,14 +83,14 @@ mod timed {
             addresses += &format!("{},", listener.local_addr().expect("its address"));
             mute.push(listener);
         }
-        let mut place = ValuePointer::new(&zookeeper.connect_string(), "mute");
+        let mut place = Subtree::new(&zookeeper.connect_string(), "mute");
         place.before = addresses;
         let started = Instant::now();
         let mut a = Node::start(&place, 5000).await;
         a.until_connected().await;
         let took = started.elapsed();
         assert!(took < Duration::from_secs(8), "{took:?}");
-        a.until(&Event::Elected).await;
+        a.until(&ElectionEvent::Elected).await;
         a.withdraw().await;
     }
 }

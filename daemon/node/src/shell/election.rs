@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvd_election::{Coordinator, EnrolPolicy, Event, SessionState};
+use kvd_election::{Coordinator, ElectionEvent, EnrolPolicy, SessionState};
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
@@ -89,13 +89,13 @@ impl Election {
     }
 
     /// Handles an event from ZooKeeper.
-    pub(super) fn on_event(&mut self, event: Event, status: &Status) -> Option<ElectionAction> {
+    pub(super) fn on_event(&mut self, event: ElectionEvent, status: &Status) -> Option<ElectionAction> {
         match event {
-            Event::Session(session) => {
+            ElectionEvent::Session(session) => {
                 self.node.health.set_zookeeper(Self::session_name(session));
                 None
             }
-            Event::Elected => {
+            ElectionEvent::Elected => {
                 if self.declines(status) {
                     self.is_lowest = true;
                     self.resign();
@@ -113,13 +113,13 @@ impl Election {
                 }
                 None
             }
-            Event::Unseated => {
+            ElectionEvent::Unseated => {
                 self.is_lowest = false;
                 // A leader continues as long as it holds a quorum. A node that gathers promises has nothing
                 // to lose.
                 (status.role == NodeRole::Contender).then_some(ElectionAction::StepDown)
             }
-            Event::Leader(address) => {
+            ElectionEvent::Leader(address) => {
                 tracing::debug!(znode = address.unwrap_or_default(), "lowest znode");
                 None
             }

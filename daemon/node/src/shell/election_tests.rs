@@ -14,7 +14,7 @@ fn elected() -> (Election, TempDir) {
     let of_coordination = kvd_election::Config::new(config.zookeeper, config.advertise);
     let (coordinator, _) = Coordinator::start(of_coordination, &node.tasks);
     let mut election = Election::new(node, coordinator, Duration::from_secs(1));
-    election.on_event(Event::Elected, &status(NodeRole::Leader));
+    election.on_event(ElectionEvent::Elected, &status(NodeRole::Leader));
     assert_eq!(election.take_errands(), []);
     (election, directory)
 }
@@ -78,9 +78,9 @@ async fn a_node_that_lost_its_place_or_leads_again_does_not_repeat_its_resignati
         "it leads with this place"
     );
     let unseat =
-        |election: &mut Election| _ = election.on_event(Event::Unseated, &status(NodeRole::Follower));
+        |election: &mut Election| _ = election.on_event(ElectionEvent::Unseated, &status(NodeRole::Follower));
     assert_eq!(after_failed_resignation(&mut election, unseat, NodeRole::Follower), [], "it has no place");
-    election.on_event(Event::Elected, &status(NodeRole::Leader));
+    election.on_event(ElectionEvent::Elected, &status(NodeRole::Leader));
     let stop = |election: &mut Election| election.node.stopping.cancel();
     assert_eq!(after_failed_resignation(&mut election, stop, NodeRole::Follower), [], "it withdraws instead");
 }
@@ -89,7 +89,7 @@ async fn a_node_that_lost_its_place_or_leads_again_does_not_repeat_its_resignati
 async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
     let (election, _directory) = &mut elected();
     let follower = status(NodeRole::Follower);
-    election.on_event(Event::Unseated, &follower);
+    election.on_event(ElectionEvent::Unseated, &follower);
     assert_eq!(errands_at(election, &follower, 100), [], "without a session there is nothing to doubt");
     election.node.health.set_zookeeper(CONNECTED);
     assert_eq!(errands_at(election, &follower, 103), []);
@@ -99,7 +99,7 @@ async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
     assert_eq!(errands_at(election, &led, 107), []);
     assert_eq!(errands_at(election, &follower, 110), [], "it has heard a leader");
     assert_eq!(errands_at(election, &status(NodeRole::Leader), 200), []);
-    election.on_event(Event::Elected, &follower);
+    election.on_event(ElectionEvent::Elected, &follower);
     assert_eq!(errands_at(election, &status(NodeRole::Contender), 300), [ALLOCATE]);
     assert_eq!(
         errands_at(election, &follower, 304),
@@ -112,10 +112,10 @@ async fn a_node_that_waits_in_vain_for_a_leader_begins_a_new_session() {
 async fn neither_a_slow_start_nor_the_wait_before_its_election_costs_a_node_its_session() {
     let (election, _directory) = &mut elected();
     let follower = status(NodeRole::Follower);
-    election.on_event(Event::Unseated, &follower);
+    election.on_event(ElectionEvent::Unseated, &follower);
     election.node.health.set_zookeeper(CONNECTED);
     assert_eq!(errands_at(election, &follower, 30), []);
-    election.on_event(Event::Elected, &follower);
+    election.on_event(ElectionEvent::Elected, &follower);
     assert_eq!(errands_at(election, &follower, 34), [ALLOCATE]);
     assert_eq!(errands_at(election, &follower, 38), [Errand::RenewSession]);
 }
@@ -134,7 +134,7 @@ async fn a_leader_that_hands_over_keeps_resigning_until_that_is_called_off() {
 async fn a_stalled_node_declines_its_election() {
     let (mut election, _directory) = elected();
     let stalled = Status { stall: Some(quorumkv_replica::Stall::Log), ..status(NodeRole::Follower) };
-    election.on_event(Event::Elected, &stalled);
+    election.on_event(ElectionEvent::Elected, &stalled);
     assert_eq!(election.take_errands(), [Errand::Resign]);
 }
 

@@ -189,7 +189,7 @@ pub(super) async fn refuse_duplicate(dialer: &Dialer, node: NodeId, address: &st
 /// Runs `work` while tracking the ZooKeeper session; `None` if the node was stopped first.
 async fn run_before_joining<T>(
     node: &Node,
-    election: &mut mpsc::Receiver<kvd_election::Event>,
+    election: &mut mpsc::Receiver<kvd_election::ElectionEvent>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     tokio::pin!(work);
@@ -198,7 +198,7 @@ async fn run_before_joining<T>(
             done = &mut work => return Some(done),
             () = node.stopping.cancelled() => return None,
             event = election.recv() => match event {
-                Some(kvd_election::Event::Session(session)) => node.health.set_zookeeper(Election::session_name(session)),
+                Some(kvd_election::ElectionEvent::Session(session)) => node.health.set_zookeeper(Election::session_name(session)),
                 Some(_) => {}
                 None => die("the coordination task has exited"),
             },
@@ -280,7 +280,7 @@ impl Start {
     async fn form(
         &mut self,
         coordinator: &Coordinator,
-        election: &mut mpsc::Receiver<kvd_election::Event>,
+        election: &mut mpsc::Receiver<kvd_election::ElectionEvent>,
     ) -> Result<ControlFlow<End, Membership>, RunError> {
         let node = Arc::clone(&self.node);
         let entered = run_before_joining(&node, election, self.enter_mesh()).await.transpose()?;
@@ -300,7 +300,7 @@ impl Start {
         &self,
         owner: &mut Owner,
         coordinator: &Coordinator,
-        election: &mut mpsc::Receiver<kvd_election::Event>,
+        election: &mut mpsc::Receiver<kvd_election::ElectionEvent>,
     ) -> Option<Result<End, RunError>> {
         let configuration = owner.replica.configuration();
         if let Err(error) = address::check(&self.node, configuration, owner.cluster, coordinator).await {

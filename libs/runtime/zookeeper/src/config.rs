@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backon::{BackoffBuilder, ExponentialBuilder};
+use quorumkv_net::Backoff;
 
 use crate::access::Access;
 use crate::connect_string::ConnectString;
@@ -30,12 +30,8 @@ impl Config {
     }
 }
 
-/// Pauses between failed attempts. They double up to a cap, have jitter, and never end.
-pub fn backoff(cap: Duration) -> impl Iterator<Item = Duration> + Send {
-    ExponentialBuilder::default()
-        .with_min_delay(Duration::from_millis(50).min(cap))
-        .with_max_delay(cap)
-        .with_jitter()
-        .without_max_times()
-        .build()
+/// The pauses between failed attempts, up to a [cap](Config::retry_cap).
+#[must_use]
+pub fn backoff(cap: Duration) -> Backoff {
+    Backoff::new(Duration::from_millis(100).min(2 * cap), 2 * cap)
 }

@@ -91,7 +91,7 @@ async fn establish_locally(
             Err(ConnectError::Expired) => return Err(Expired),
             Err(error) => debug!(%error, "cannot connect to the keeper in this process"),
         }
-        sleep(pauses.next().unwrap_or(REMINDER_INTERVAL)).await;
+        sleep(pauses.pause()).await;
     }
 }
 
@@ -102,7 +102,7 @@ struct Server {
     name: String,
     /// The name without the port.
     host: String,
-    pauses: Box<dyn Iterator<Item = Duration> + Send>,
+    pauses: quorumkv_net::Backoff,
 }
 
 /// The result of an attempt: the address that accepted the connection.
@@ -119,7 +119,7 @@ impl Servers {
         names.shuffle(&mut rand::rng());
         let servers = (0..).zip(names).map(|(turn, name)| {
             let (host, name) = (name.host().to_owned(), name.to_string());
-            let server = Server { name, host, pauses: Box::new(backoff(config.retry_cap())) };
+            let server = Server { name, host, pauses: backoff(config.retry_cap()) };
             probe(server, HEAD_START * turn)
         });
         Self(servers.collect())
@@ -130,7 +130,7 @@ impl Servers {
     }
 
     fn probe_again(&mut self, mut server: Server) {
-        let pause = server.pauses.next().unwrap_or(REMINDER_INTERVAL);
+        let pause = server.pauses.pause();
         self.0.push(probe(server, pause));
     }
 }

@@ -107,7 +107,7 @@ pub(super) struct Sources {
     /// Client requests. They are subject to backpressure while the log is behind.
     pub(super) events: mpsc::Receiver<Event>,
     pub(super) done: mpsc::UnboundedReceiver<Done>,
-    pub(super) election: mpsc::Receiver<kvd_election::Event>,
+    pub(super) election: mpsc::Receiver<kvd_election::ElectionEvent>,
 }
 
 impl Owner {

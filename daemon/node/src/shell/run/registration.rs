@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use kvd_data_dir::Membership;
-use kvd_election::{Config, Coordinator, EnrolPolicy, Event};
+use kvd_election::{Config, Coordinator, ElectionEvent, EnrolPolicy};
 use quorumkv_zookeeper::Access;
 use tokio::sync::mpsc;
 
@@ -21,7 +21,7 @@ use crate::shell::{bootstrap, founding};
 const DIRECTORY_FILE: &str = "peers.json";
 
 impl Start {
-    pub(super) fn start_coordinator(&self) -> (Coordinator, mpsc::Receiver<Event>) {
+    pub(super) fn start_coordinator(&self) -> (Coordinator, mpsc::Receiver<ElectionEvent>) {
         let config = Config {
             session_timeout: self.config.session_timeout,
             ..Config::new(self.config.zookeeper.clone(), self.config.advertise.clone())
