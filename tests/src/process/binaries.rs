@@ -95,9 +95,10 @@ fn build(kind: &str, names: &[&str]) -> Result<PathBuf> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["build", "--quiet", "--profile", &layout.profile]);
-    // With `--workspace`, dependencies keep the features of the test build. Optimised programs are built as for users.
-    if layout.profile == "dev" || kind == "--example" {
-        command.arg("--workspace");
+    command.arg("--workspace");
+    // Dependencies keep the features of the test build. Optimised programs are built as for users.
+    if layout.profile == "dev" {
+        command.arg("--features=quorumkv-test-features/all");
     }
     command.args(names.iter().flat_map(|name| [kind, name]));
     command.arg("--target-dir").arg(&layout.target);
