@@ -91,6 +91,12 @@ struct MemberRecord {
     address: String,
 }
 
+/// The file that exists from a restore or a recovery until the node has chosen to serve alone, or has a second voter.
+#[must_use]
+pub fn restored_mark(data_dir: &Path) -> PathBuf {
+    data_dir.join("log/restored")
+}
+
 impl DataDir {
     /// Opens the directory. If it is absent or empty, creates it with a new identity.
     ///

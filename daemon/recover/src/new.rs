@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kvd_data_dir::{DataDir, Membership};
+use kvd_data_dir::{DataDir, Membership, restored_mark};
 use kvd_state::{Options, State};
 use quorumkv_links::log::{mark, wal_epoch};
 use quorumkv_protocol::access::{AccessSettings, Record, Row, RowChange};
@@ -14,6 +14,7 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::mutation::{Body, Control, Entry, Mutation};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_server::data_dir::write_atomic;
 use quorumkv_wal as wal;
 use quorumkv_zookeeper::HostPort;
 use serde_json::{Value, json};
@@ -73,6 +74,7 @@ impl NewCluster {
         let (cluster, inheritance) = (ClusterId::new(rand::random()), fill(&state)?);
         let membership = Membership { cluster, configuration: Configuration::first(vec![member]) };
         let opening = found(data_dir, state, inheritance, node, membership)?;
+        write_atomic(&restored_mark(to), &[]).map_err(RecoverError::make)?;
         Ok(Self { cluster, node, address, opening })
     }
 

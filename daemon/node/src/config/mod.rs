@@ -56,6 +56,9 @@ pub struct Config {
     pub session_timeout: Duration,
     /// The number of nodes that form the cluster at its first start.
     pub cluster_size: usize,
+    /// Whether the operator has asked for several nodes. etcd's list of first members does not count, because etcd
+    /// ignores it once there is data.
+    pub expects_others: bool,
     /// The pod of this node, if it runs in a StatefulSet.
     pub pod: Option<Pod>,
     /// Whether the data of this node outlives its process.
@@ -200,6 +203,9 @@ impl Config {
         let peers = PeersConfig::from_flags(&flags)?;
         let cluster_size =
             peers.as_ref().map(|peers| peers.addresses.len()).or(flags.cluster_size).unwrap_or(3);
+        let is_size_given =
+            peers.as_ref().map_or(flags.cluster_size.is_some(), |peers| peers.etcd_dir.is_none());
+        let expects_others = is_size_given && cluster_size > 1;
         in_range("cluster-size", "1 to 64", (1..=MAX_MEMBERS).contains(&cluster_size))?;
         if common.security.login() == Mode::Require && common.security.tls() == Mode::Off && cluster_size > 1
         {
@@ -227,6 +233,7 @@ impl Config {
             peers,
             session_timeout: time("session-timeout", flags.session_timeout, Duration::from_secs(6))?,
             cluster_size,
+            expects_others,
             admin_port,
             allow_remote_kill: flags.allow_remote_kill.unwrap_or(false),
             heartbeat,

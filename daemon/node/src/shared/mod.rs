@@ -9,6 +9,7 @@ mod cold_reader;
 mod events;
 #[cfg(test)]
 pub(crate) mod for_tests;
+mod formation;
 mod freshness;
 mod health;
 mod load;
@@ -28,6 +29,7 @@ pub(crate) use availability::{DAMAGED_STATE, Service, Unavailable};
 pub(crate) use call::{Arrival, LeaderCall, LeaderOperation, change_request};
 pub(crate) use cold_reader::{Lane, Prefetched, SLOW_DISK};
 pub(crate) use events::{Done, Event, ScrubReport, Timed};
+pub(crate) use formation::AWAITS_SECOND_VOTER;
 pub(crate) use health::CONNECTED;
 pub(crate) use load::Load;
 pub(crate) use open_calls::{OpenCalls, Ticket};
@@ -55,6 +57,7 @@ use crate::metrics::Metrics;
 use access::Users;
 use availability::Availability;
 use cold_reader::ColdReader;
+use formation::Formation;
 use freshness::Freshness;
 use health::Health;
 use settings::{ClientLimits, NodeSettings};
@@ -73,6 +76,7 @@ pub(crate) struct Node {
 
     pub(crate) availability: Arc<Availability>,
     pub(crate) topology: Topology,
+    pub(crate) formation: Formation,
     pub(crate) security: Security,
     pub(crate) users: Users,
 
@@ -127,6 +131,7 @@ impl Node {
             settings: NodeSettings::new(&config),
             limits: ClientLimits::new(&config),
             topology: Topology::new(),
+            formation: Formation::new(&config),
             security: config.common.security.clone(),
             users: Users::new(&config, state.clone(), Arc::clone(&availability), Arc::clone(&freshness)),
             cold_reader: ColdReader::new(state.clone(), tasks.clone(), Arc::clone(&metrics)),

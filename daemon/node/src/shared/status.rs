@@ -108,6 +108,9 @@ impl Node {
         if awaits_founders(&self.topology.configurations().committed) {
             return AWAITS_FOUNDERS.to_owned();
         }
+        if self.formation.is_waiting() {
+            return super::AWAITS_SECOND_VOTER.to_owned();
+        }
         if status.restoring {
             return "a snapshot is being received".to_owned();
         }
@@ -136,6 +139,7 @@ impl Node {
     /// balancer must still send it the deletes that free space.
     pub(crate) fn is_ready(&self) -> bool {
         self.availability.check(Service::Full).is_ok()
+            && !self.formation.is_waiting()
             && !awaits_founders(&self.topology.configurations().committed)
             && self.health.published().replica.is_some_and(|(status, now)| {
                 status.leader.is_some()

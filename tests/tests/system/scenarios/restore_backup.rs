@@ -70,6 +70,38 @@ async fn a_restored_cluster_has_the_old_versions_and_leases_and_continues_above_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_node_of_three_acknowledges_no_write_on_one_disk() -> Result<()> {
+    let zookeeper = ZooKeeper::start(1)?;
+    let new = Cluster::builder().nodes(3).prepare(&zookeeper.connect_string()).await?;
+    let restored = restore(KEYS_ONLY.as_bytes(), &new, &[]).await?;
+    ensure!(restored.status.success(), "{restored:?}");
+    let (client, first) = (new.client_of(&[0]), new.endpoint(0));
+    for _ in 0..2 {
+        new.stop(&new.running()).await?;
+        new.start_node(0)?;
+        let refuses = async || -> Result<()> {
+            let put = new.kvctl(&["-e", first, "--timeout", "1s", "put", "alone", ""]).await?;
+            ensure!(String::from_utf8_lossy(&put.stderr).contains("kvctl member add"), "{put:?}");
+            Ok(())
+        };
+        wait_until(WAIT_TIMEOUT, "the node says what it waits for", refuses).await?;
+        ensure!(client.get("greeting").await?.value.is_some() && client.get("alone").await?.value.is_none());
+        ensure!(!new.status(0).await?.ready);
+    }
+    new.start_spare(1).await?;
+    let added = new.kvctl(&["-e", first, "member", "add", new.endpoint(1)]).await?;
+    ensure!(added.status.success(), "{added:?}");
+    client.put("on two disks", "").await?;
+    // An operator may still shrink the cluster to one node.
+    let removed = new.kvctl(&["-e", first, "member", "remove", new.endpoint(1)]).await?;
+    ensure!(removed.status.success(), "{removed:?}");
+    new.wait_ended(1).await?;
+    new.restart(&[0]).await?;
+    client.put("alone", "").await?;
+    Ok(new.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recovered_cluster_keeps_settings_and_leases_and_skips_the_lost_versions() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let old = Cluster::builder().nodes(3).start(&zookeeper).await?;

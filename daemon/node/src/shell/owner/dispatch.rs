@@ -11,7 +11,9 @@ use slotmap::{DefaultKey, Key};
 
 use super::Owner;
 use crate::serve::Replay;
-use crate::shared::{Arrival, Done, Event, LeaderCall, LeaderOperation, ReplyTo, unstarted};
+use crate::shared::{
+    AWAITS_SECOND_VOTER, Arrival, Done, Event, LeaderCall, LeaderOperation, ReplyTo, unstarted,
+};
 use crate::shell::members;
 use crate::shell::pending::Waiting;
 use crate::shell::removal;
@@ -135,6 +137,10 @@ impl Owner {
 
     /// Passes a command to the replica, and remembers its client.
     fn propose(&mut self, proposal: Proposal, deadline: Instant, arrival: Arrival, reply: ReplyTo) {
+        if self.node.formation.is_waiting() {
+            let (code, message) = (ErrorCode::NotReady, AWAITS_SECOND_VOTER.to_owned());
+            return reply.send(Response::Failed(Failure { code, message, leader: None, evidence: None }));
+        }
         let token = self.pending.add(match &proposal.request.command {
             Command::Write(_) => Waiting::Write { reply, arrival },
             command => Waiting::Command { reply, arrival, replay: Replay::of(command, deadline) },
@@ -204,9 +210,9 @@ impl Owner {
     }
 
     /// Handles an event from ZooKeeper's election.
-    pub(super) fn on_election(&mut self, event: kvd_election::Event) {
+    pub(super) fn on_election(&mut self, event: kvd_election::ElectionEvent) {
         let status = self.replica.status();
-        if event == kvd_election::Event::Elected
+        if event == kvd_election::ElectionEvent::Elected
             && !self.node.availability.is_drained()
             && status.role == NodeRole::Follower
         {

@@ -102,6 +102,7 @@ impl Owner {
     pub(super) fn reconfigured(&mut self) {
         let latest = self.replica.configuration().clone();
         let committed = self.replica.committed_configuration().clone();
+        self.node.formation.observe(&committed);
         // Links to departing members are kept, because they have to learn of their removal.
         if latest.member(self.node.id).is_some() {
             self.known_members.clear();
