@@ -22,8 +22,12 @@ pub fn exchange(address: SocketAddr, request: &str, timeout: Duration) -> Result
 
 /// The whole response to an HTTP GET with this `Host` header.
 pub fn http_get(address: SocketAddr, host: &str, path: &str) -> Result<String> {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    exchange(address, &request, WAIT_TIMEOUT)
+    http_get_within(address, host, path, WAIT_TIMEOUT)
+}
+
+/// Like [`http_get`], for a server that may be paused.
+pub fn http_get_within(address: SocketAddr, host: &str, path: &str, timeout: Duration) -> Result<String> {
+    exchange(address, &format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"), timeout)
 }
 
 /// The mode that a ZooKeeper reports: `leader`, `follower` or `standalone`; nothing while it does not serve.

@@ -1,11 +1,11 @@
-//! A minimal HTTP client for the admin port and etcd's JSON gateway.
+//! Requests to the admin port and etcd's JSON gateway.
 
 use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorumkv_secure::{ClientTls, alpn};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use http::Request;
+use quorumkv_secure::{ClientTls, alpn, http_client};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -35,30 +35,17 @@ pub(super) async fn request(
 ) -> Result<HttpAnswer> {
     let exchange = async {
         let socket = TcpStream::connect(("127.0.0.1", port)).await?;
-        let mut stream = match tls {
+        let stream = match tls {
             Some(tls) => tls.handshake(socket, "127.0.0.1", alpn::HTTP1).await?,
             None => socket.into(),
         };
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\nConnection: close\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(request.as_bytes()).await?;
-        stream.flush().await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        io::Result::Ok(answer)
+        let request =
+            Request::builder().method(method).uri(path).header("host", "127.0.0.1").header("accept", accept);
+        http_client::send(stream, request.body(body.to_owned()).map_err(io::Error::other)?, usize::MAX).await
     };
     let answer = timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let answer = answer.with_context(|| format!("cannot {method} {path} at port {port}"))?;
-    parse(&answer).with_context(|| format!("port {port} answered {:?}", answer.lines().next()))
-}
-
-fn parse(answer: &str) -> Option<HttpAnswer> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
-    Some(HttpAnswer { status, body: body.to_owned() })
+    Ok(HttpAnswer { status: answer.status().as_u16(), body: String::from_utf8(answer.into_body())? })
 }
 
 /// The sum of all lines of this metric, whatever their labels.
@@ -82,12 +69,5 @@ mod tests {
             (metric(text, "kvd_a_total"), metric(text, "kvd_a"), metric(text, "kvd")),
             (5.0, 7.0, 0.0)
         );
-    }
-
-    #[test]
-    fn an_answer_has_a_status_and_a_body() {
-        let answer = parse("HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\nnot ready\n").unwrap();
-        assert_eq!(answer, HttpAnswer { status: 503, body: "not ready\n".to_owned() });
-        assert_eq!(parse("SSH-2.0"), None);
     }
 }

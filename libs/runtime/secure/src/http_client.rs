@@ -28,7 +28,18 @@ pub async fn get(
     for &(name, value) in headers {
         request = request.header(name, value);
     }
-    let request = request.body(String::new()).map_err(io::Error::other)?;
+    send(stream, request.body(String::new()).map_err(io::Error::other)?, max_body_bytes).await
+}
+
+/// Like [`get`], for any request.
+///
+/// # Errors
+/// As for [`get`].
+pub async fn send(
+    stream: Stream,
+    request: Request<String>,
+    max_body_bytes: usize,
+) -> io::Result<Response<Vec<u8>>> {
     let (mut sender, connection) =
         http1::handshake::<_, String>(TokioIo::new(stream)).await.map_err(with_cause)?;
     let mut response = pin!(async move {

@@ -24,7 +24,8 @@ pub(super) async fn upgrade(context: &Context) -> Result<FaultOutcome> {
 /// Starts the earlier release on an empty disk, which the others restore.
 pub(super) async fn downgrade(context: &Context) -> Result<FaultOutcome> {
     let members = context.cluster.members();
-    let earlier = members.iter().filter(|&&number| context.cluster.node(number).release() == Release::Earlier);
+    let earlier =
+        members.iter().filter(|&&number| context.cluster.node(number).release() == Release::Earlier);
     // The last upgrade enables the new protocol version, and other faults may be upgrading a minority now.
     if earlier.count() < (members.len() / 2).max(1) {
         return Ok(FaultOutcome::Skipped("the cluster may have enabled its new protocol version"));

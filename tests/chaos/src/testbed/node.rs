@@ -1,8 +1,8 @@
 //! The slot of a `kvd`: its network namespace, its disk, its clock, and its process if one runs.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{Read, Seek, SeekFrom};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use quorumkv_disks::faulty::Disk;
+use quorumkv_tests::probe;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::clock::{Clock, Shim};
@@ -206,10 +207,7 @@ impl Node {
     pub fn keeper_leads(&self) -> bool {
         let metrics = || -> Result<String> {
             let admin = SocketAddr::new(self.endpoint.parse::<SocketAddr>()?.ip(), ADMIN_PORT);
-            let mut stream = TcpStream::connect_timeout(&admin, METRICS_TIMEOUT)?;
-            stream.set_read_timeout(Some(METRICS_TIMEOUT))?;
-            write!(stream, "GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n")?;
-            Ok(std::io::read_to_string(stream)?)
+            probe::http_get_within(admin, &admin.to_string(), "/metrics", METRICS_TIMEOUT)
         };
         metrics().is_ok_and(|text| text.contains("\nkvd_keeper_leader 1"))
     }

@@ -73,6 +73,10 @@ impl Raw {
     pub(crate) fn receive<T: Serialize + DeserializeOwned>(&mut self) -> Result<Option<T>> {
         loop {
             if let Some(body) = FrameDecoder::new(ANY_LENGTH).decode(&mut self.received)? {
+                // A node sends empty frames while it works.
+                if body.is_empty() {
+                    continue;
+                }
                 return Ok(Some(frame::decode(&body)?));
             }
             let mut chunk = [0; 16 << 10];

@@ -18,7 +18,7 @@ pub(crate) struct Raw {
     inbox: BytesMut,
 }
 
-/// The Hello of a client of the first protocol version, as release 0.1.0 sends it.
+/// The Hello of a client without credentials.
 pub(crate) fn client_hello() -> Hello {
     Hello::new(None, Role::Client { name: "test".to_owned() })
 }
@@ -44,6 +44,10 @@ impl Raw {
     pub(crate) async fn receive<T: Serialize + DeserializeOwned>(&mut self) -> Result<T> {
         loop {
             if let Some(body) = FrameDecoder::new(CLIENT_FRAME_LIMIT).decode(&mut self.inbox)? {
+                // A node sends empty frames while it works.
+                if body.is_empty() {
+                    continue;
+                }
                 return Ok(frame::decode(&body)?);
             }
             let count = timeout(WAIT_TIMEOUT, self.stream.read_buf(&mut self.inbox)).await??;
