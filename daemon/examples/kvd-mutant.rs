@@ -11,5 +11,5 @@ fn main() -> ExitCode {
         eprintln!("kvd-mutant: {error}");
         return ExitCode::from(2);
     }
-    quorumkv_server::main::<kvd::program::Kvd>()
+    quorumkv_server::main::<kvd_program::program::Kvd>()
 }

@@ -390,3 +390,10 @@ pub struct SnapshotProgress {
     /// Approximate total bytes.
     pub total: u64,
 }
+
+/// Decodes a sequence of at most [`MAX_SCAN_ITEMS`] elements.
+#[derive(Deserialize)]
+#[serde(bound = "T: Deserialize<'de>")]
+pub(crate) struct PageItems<T>(
+    #[serde(deserialize_with = "bounded::<_, _, MAX_SCAN_ITEMS>")] pub(crate) Vec<T>,
+);

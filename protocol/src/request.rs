@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::block::{Block, MAX_BLOCK_REQUESTS};
 use crate::budget::bounded;
-use crate::client::{Consistency, CountCursor, Needs, WriteRequest};
+use crate::client::{Consistency, CountCursor, Needs, PageItems, WriteRequest};
 use crate::command::CommandRequest;
 use crate::export::ExportRequest;
 use crate::history::HistoryRequest;
@@ -13,7 +13,7 @@ use crate::ids::Version;
 use crate::lease::{LeaseKeysRequest, LeaseQuery};
 use crate::membership::ChangeRequest;
 use crate::range::{RangeRequest, ReadPoint};
-use crate::tags::{Bounded, tags};
+use crate::tags::tags;
 use crate::transaction::Transaction;
 use crate::users::actor::Actor;
 use crate::users::table::Identity;
@@ -196,7 +196,7 @@ tags!(Request {
     127, 13 => Security;
     127, 14 => As { user, request };
     127, 15 => Block(request);
-    127, 16 => CommitTimes(request as Bounded);
+    127, 16 => CommitTimes(request as PageItems);
     127, 17 => Forwarded { actor, request };
 });
 

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::block::BlockResult;
-use crate::client::{CountStep, Failure, Got, KeyPage, Members, NodeStatus, Scanned, SnapshotPage, Written};
+use crate::client::{
+    CountStep, Failure, Got, KeyPage, Members, NodeStatus, PageItems, Scanned, SnapshotPage, Written,
+};
 use crate::command::CommandResult;
 use crate::export::ExportPage;
 use crate::history::{CommitTime, HistoryPage, HistoryStatus};
@@ -11,7 +13,7 @@ use crate::lease::LeaseAnswer;
 use crate::membership::Refusal;
 use crate::range::RangePage;
 use crate::rejection::Rejection;
-use crate::tags::{Bounded, tags};
+use crate::tags::tags;
 use crate::transaction::TransactionResult;
 use crate::users::report::{AccessRows, SecurityStatus, Whoami};
 
@@ -119,7 +121,7 @@ tags!(Response {
     127, 12 => Whoami(response);
     127, 13 => Security(response);
     127, 14 => Block(response);
-    127, 15 => CommitTimes(response as Bounded);
+    127, 15 => CommitTimes(response as PageItems);
 });
 
 impl From<Rejection> for Response {

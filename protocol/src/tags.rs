@@ -3,21 +3,10 @@
 //! postcard numbers variants by their position, but some messages have a tag of two bytes: 127, and then their own
 //! number. The fields follow the tag, as they follow the number of any other variant.
 
-use serde::Deserialize;
 use serde::de::{Error, SeqAccess};
-
-use crate::budget::bounded;
-use crate::client::MAX_SCAN_ITEMS;
 
 /// The first byte of a tag that has two.
 pub(crate) const LONG: u8 = 127;
-
-/// Decodes a sequence of at most [`MAX_SCAN_ITEMS`] elements.
-#[derive(Deserialize)]
-#[serde(bound = "T: Deserialize<'de>")]
-pub(crate) struct Bounded<T>(
-    #[serde(deserialize_with = "bounded::<_, _, MAX_SCAN_ITEMS>")] pub(crate) Vec<T>,
-);
 
 /// The next byte of a tag, or the next field.
 pub(crate) fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(parts: &mut A) -> Result<T, A::Error> {

@@ -29,6 +29,7 @@ pub enum Action {
 impl Action {
     const ALL: [Self; 4] = [Self::Kill, Self::Pause, Self::Resume, Self::Restart];
 
+    /// The word for it in forms and files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -44,10 +45,12 @@ impl Action {
 pub struct Controls(PathBuf);
 
 impl Controls {
+    /// The controls in a directory, which need not exist yet.
     pub const fn new(directory: PathBuf) -> Self {
         Self(directory)
     }
 
+    /// The shared directory.
     pub fn directory(&self) -> &Path {
         &self.0
     }

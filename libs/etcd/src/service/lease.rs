@@ -44,7 +44,7 @@ impl Service {
         call: &Call,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
-        // Earlier releases of kvd's client overlook the lock of a lease with fewer digits.
+        // The keys of locks have the same form in all clients only if the id has all its digits.
         let drawn = FIRST_UNPADDED_LEASE.get().cast_signed()..=i64::MAX;
         let id = if request.id == 0 { rand::random_range(drawn) } else { request.id };
         let ttl = request.ttl.max(MIN_TTL);
