@@ -6,7 +6,7 @@
 use serde::de::{Error, SeqAccess};
 
 /// The first byte of a tag that has two.
-pub(crate) const LONG: u8 = 127;
+pub(crate) const LONG: u32 = 127;
 
 /// The next byte of a tag, or the next field.
 pub(crate) fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(parts: &mut A) -> Result<T, A::Error> {
@@ -22,7 +22,7 @@ macro_rules! tags {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 match self {
                     $(Self::$variant $(($value))? $({ $($field),+ })? => {
-                        let tag: [u8; _] = [$($tag),+];
+                        let tag: [u32; _] = [$($tag),+];
                         serde::Serialize::serialize(&(tag, $($value,)? $($($field,)+)?), serializer)
                     })+
                 }
@@ -43,7 +43,7 @@ macro_rules! tags {
                     fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut parts: A) -> Result<$type, A::Error> {
                         use $crate::tags::{LONG, next};
                         let first = next(&mut parts)?;
-                        let tag: &[u8] = if first == LONG { &[LONG, next(&mut parts)?] } else { &[first] };
+                        let tag: &[u32] = if first == LONG { &[LONG, next(&mut parts)?] } else { &[first] };
                         match tag {
                             $([$($tag),+] => {
                                 $(

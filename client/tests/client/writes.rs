@@ -352,11 +352,11 @@ async fn the_response_of_a_bypassed_node_decides_whether_the_outcome_is_known() 
 }
 
 #[tokio::test]
-async fn a_node_at_the_end_of_a_slow_link_is_not_silent() {
-    // A million bytes in a second, and no response to a probe before that.
+async fn a_node_that_is_busy_with_a_large_value_is_not_silent() {
+    // A small request would be given up after a sixth of a second without a keepalive.
     let far = FakeNode::start(|request| {
         let body = if request.body == Request::Status { status(1) } else { written(1, None) };
-        Action::AnswerLate(Duration::from_millis(700), vec![(request.correlation, body)])
+        Action::AnswerLate(Duration::from_millis(300), vec![(request.correlation, body)])
     })
     .await;
     let result = hasty(&[&far]).put("key", vec![7; 1 << 20]).await;

@@ -33,7 +33,7 @@ pub(crate) enum Action {
 
 type Script = Box<dyn FnMut(&RequestEnvelope) -> Action + Send>;
 
-/// Answers any request but a probe, or closes the connection with `None`.
+/// Answers any request but a probe or a plain write, or closes the connection with `None`.
 type Responder = Box<dyn FnMut(Request) -> Option<Response> + Send>;
 
 /// A node that answers by a script until it is dropped.
@@ -59,7 +59,7 @@ impl FakeNode {
         Self::start_with(Some(HelloReply::Welcome(welcome())), script).await
     }
 
-    /// A node that answers probes itself, and all else by `script`.
+    /// A node that treats probes and plain writes as [`alone`] does, and answers all else by `script`.
     pub(crate) async fn responding(script: impl FnMut(Request) -> Option<Response> + Send + 'static) -> Self {
         let node = Self::start(alone).await;
         *node.shared.responder.lock().unwrap() = Some(Box::new(script));
@@ -192,8 +192,12 @@ async fn serve(mut stream: TcpStream, node: &NodeState) {
 }
 
 fn react(node: &NodeState, envelope: &RequestEnvelope) -> Action {
-    if let Some(responder) =
-        node.responder.lock().unwrap().as_mut().filter(|_| envelope.body != Request::Status)
+    if let Some(responder) = node
+        .responder
+        .lock()
+        .unwrap()
+        .as_mut()
+        .filter(|_| !matches!(envelope.body, Request::Status | Request::Write(_)))
     {
         return responder(envelope.body.clone()).map_or(Action::Close, |response| answer(envelope, response));
     }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
+use quorumkv_values::text::escaped;
+
 use crate::facts::end;
 use crate::operation::{Operation, Outcome};
 use crate::row::Row;
@@ -46,7 +48,7 @@ impl<T: fmt::Display> fmt::Display for Escaped<T> {
             '"' => f.write_str("&quot;"),
             '\'' => f.write_str("&#39;"),
             // A page must not contain control characters.
-            c if c.is_control() => write!(f, "{}", c.escape_default()),
+            c if c.is_control() => f.write_str(&escaped(c.encode_utf8(&mut [0; 4]).as_bytes(), false)),
             c => f.write_char(c),
         })
     }

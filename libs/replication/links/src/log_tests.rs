@@ -184,13 +184,13 @@ fn a_replica_that_lags_does_not_fill_a_small_disk() {
     let dir = log_up_to(20);
     let Opened { mut log_writer, done, .. } = open(dir.path(), id(20)).expect("the log");
     log_writer.roll();
-    log_writer.submit(&Vec::from_iter((21..=40).map(entry)), Some(PersistId(1)), Vec::new());
+    log_writer.submit(&Vec::from_iter((21..=3000).map(entry)), Some(PersistId(1)), Vec::new());
     done.recv().expect("it is durable");
     let bytes = log_writer.reader().bytes();
-    // The log is within the usual allowance, of 16 times what is retained.
-    log_writer.retain_bytes = bytes / 8;
+    // The log is just within the usual allowance.
+    log_writer.retain_bytes = bytes / RESTORE_FACTOR + 1;
     log_writer.allow_for_restores(0, 2 * bytes);
-    assert_eq!(log_writer.trim(id(40), Some(Version::new(5)), None), EntryId::ZERO);
+    assert_eq!(log_writer.trim(id(3000), Some(Version::new(5)), None), EntryId::ZERO);
     log_writer.allow_for_restores(0, bytes / 2);
-    assert_eq!(log_writer.trim(id(40), Some(Version::new(5)), None), id(20));
+    assert_eq!(log_writer.trim(id(3000), Some(Version::new(5)), None), id(20));
 }

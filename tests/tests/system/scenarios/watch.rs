@@ -187,6 +187,8 @@ async fn a_version_larger_than_a_frame_arrives_whole() -> Result<()> {
 async fn progress_future_versions_and_limits() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     let client = cluster.client();
+    // A new cluster logs its protocol version before this write.
+    client.put("first", "").await?;
     let mut idle = client.watch("idle").start().await?;
     let mut future = client.watch_all(["key/0", "key/2"]).after(idle.after().next()).start().await?;
     let written = put_all(&client, 3, 10).await?;

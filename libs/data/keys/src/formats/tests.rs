@@ -257,9 +257,10 @@ fn an_endless_record_is_refused_at_the_limit() {
 fn binary_input_is_refused_with_a_hint() {
     let mut bolt = vec![0; 4096];
     bolt[16..20].copy_from_slice(&[0xed, 0xda, 0x0c, 0xed]);
-    for (input, hint) in
-        [(bolt, "copy it with `kvd restore --from-etcd"), (b"a program\0\x01\x02".to_vec(), "not text")]
-    {
+    for (input, hint) in [
+        (bolt, "copy it with `kvd restore --from-etcd"),
+        (b"a program\0\x01\x02".to_vec(), "it has a NUL byte"),
+    ] {
         let problem = import(input).expect_err(hint);
         assert!(problem.contains(hint), "{problem}");
     }
