@@ -23,14 +23,10 @@ pub const SQLITE_CHECKS: &str = "sqlite checks";
 
 /// The prefix of every batch. A znode without it is foreign.
 const MAGIC: &[u8] = b"sequel";
-const FORMAT: u8 = 2;
 
-/// The format of a batch with a turn. A version without turns stops at it, where it would skip an unknown kind of
-/// request.
-const FORMAT_WITH_TURNS: u8 = 3;
-
-/// The format of a batch with [`PRAGMAS`]. An older version stops at it, where it would ignore them.
-const FORMAT_WITH_PRAGMAS: u8 = 4;
+/// The format that this version writes. Lower formats have the same layout. A server that knows only those would
+/// execute some requests differently, so every batch has this format, at which such a server stops.
+const FORMAT: u8 = 4;
 
 /// Statements that leave state in their transaction which a later request could observe: an enum value that
 /// is not yet usable, a savepoint, a cursor, or a notification, since PostgreSQL merges identical ones.
@@ -212,7 +208,7 @@ impl Batch {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        bytes.push(self.format());
+        bytes.push(FORMAT);
         postcard::to_extend(self, bytes).expect("encoding to memory cannot fail")
     }
 
@@ -224,21 +220,10 @@ impl Batch {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (&format, rest) =
             bytes.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(DecodeError::Foreign)?;
-        if format > FORMAT_WITH_PRAGMAS {
+        if format > FORMAT {
             return Err(DecodeError::Newer(format));
         }
         postcard::from_bytes(rest).map_err(|_| DecodeError::Foreign)
-    }
-
-    /// The oldest format whose readers execute it correctly.
-    fn format(&self) -> u8 {
-        if self.requests.iter().any(|request| request.has_pragmas()) {
-            FORMAT_WITH_PRAGMAS
-        } else if self.turn().is_some() {
-            FORMAT_WITH_TURNS
-        } else {
-            FORMAT
-        }
     }
 }
 
@@ -271,17 +256,21 @@ mod tests {
     }
 
     #[test]
-    fn only_turns_and_pragmas_have_formats_that_stop_older_versions() {
-        for (work, setting, format) in [
-            (Work::Statements(Vec::new()), "TimeZone", 2),
+    fn every_batch_is_written_in_format_4_and_lower_formats_are_read() {
+        let statements = || Work::Statements(Vec::new());
+        for (work, setting, stored) in [
+            (Work::Nothing, "TimeZone", 2),
+            (statements(), "TimeZone", 2),
             (Work::Turn("ann".to_owned()), "TimeZone", 3),
-            (Work::Statements(Vec::new()), PRAGMAS, 4),
+            (statements(), PRAGMAS, 4),
         ] {
             let settings = vec![(setting.to_owned(), String::new())];
             let requests = vec![Arc::new(Request { name: None, settings, work })];
             let batch = Batch { sender: 1, number: 1, time: 0, seed: 0, requests };
-            assert_eq!(batch.encode()[MAGIC.len()], format);
-            assert_eq!(Batch::decode(&batch.encode()), Ok(batch));
+            let mut bytes = batch.encode();
+            assert_eq!(bytes[MAGIC.len()], 4);
+            bytes[MAGIC.len()] = stored;
+            assert_eq!(Batch::decode(&bytes), Ok(batch));
         }
     }
 }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::log::{number, request_path, skipped_path};
+use super::log::{SESSION_TIMEOUT, number, request_path, skipped_path};
+use super::servers::{FEATURE_LEVEL, list};
 use crate::core::Progress;
 use crate::core::request::Batch;
 use crate::storage::{DatabaseError, Identity};
@@ -18,6 +20,12 @@ const FORMAT: u32 = 1;
 
 /// The timeout of each wait for a ZooKeeper session.
 const SESSION_WAIT: Duration = Duration::from_secs(10);
+
+/// How long an unsupported server may appear to run. One that was killed does so until its session expires.
+const UNSUPPORTED_WAIT: Duration = SESSION_TIMEOUT.saturating_mul(2);
+
+/// The interval between looks at such a server.
+const UNSUPPORTED_POLL: Duration = Duration::from_millis(250);
 
 /// The content of the znode `log`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -54,6 +62,30 @@ pub(super) async fn connected(
     let session = tokio::time::timeout(SESSION_WAIT, sessions.wait_for(Option::is_some)).await;
     let session = session.ok().and_then(Result::ok).and_then(|session| session.clone());
     session.ok_or_else(|| DatabaseError::Unavailable("there is no connection to ZooKeeper".to_owned()))
+}
+
+/// Refuses to start beside a running server that cannot read this version's batches, since the first of them
+/// would stop that server. The same batches keep out such a server if it starts later.
+pub(super) async fn refuse_unsupported_servers(
+    session: &Session,
+    root: &str,
+    name: &str,
+) -> Result<(), DatabaseError> {
+    let deadline = Instant::now() + UNSUPPORTED_WAIT;
+    loop {
+        let mut servers =
+            list(session, root).await.map_err(|error| DatabaseError::Unavailable(error.to_string()))?;
+        // The znodes with this server's name are those of its previous process.
+        servers.retain(|other, (about, runs)| other != name && *runs && about.feature_level < FEATURE_LEVEL);
+        let Some(other) = servers.keys().next() else { return Ok(()) };
+        if Instant::now() >= deadline {
+            return refused(format!(
+                "the server {other} runs a release before 0.3.0, which cannot share a log with this one: \
+                 upgrade all servers to 0.3.0 first, or stop all of them before you start this release"
+            ));
+        }
+        sleep(UNSUPPORTED_POLL).await;
+    }
 }
 
 /// Checks a database against the log, which the first database creates. Stores the log's metadata in `known`.

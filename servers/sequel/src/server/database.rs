@@ -8,7 +8,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::admission::{Admission, admit, connected, continues, found, trimmed};
+use super::admission::{Admission, admit, connected, continues, found, refuse_unsupported_servers, trimmed};
 use super::ballots::consult;
 use super::checksums::Checksummer;
 use super::log::hold;
@@ -165,6 +165,9 @@ impl<D: Database> DatabaseTask<D> {
         // The database may have lost commits, or have one whose response was lost.
         self.context.redefinitions.add();
         let session = connected(&mut self.context.session).await?;
+        if self.admitted.is_none() {
+            refuse_unsupported_servers(&session, &self.context.root, &self.context.name).await?;
+        }
         // A restarted database is the same one if its log is. A different database may now have the address.
         if self.admitted.is_none() || self.admitted != identity.log {
             match admit(&session, &self.context.root, &self.context.name, &identity, &self.context.about)

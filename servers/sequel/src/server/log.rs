@@ -22,6 +22,7 @@
 //! | `up/<name>` | the server is running: ephemeral |
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use quorumkv_zookeeper::{
@@ -56,6 +57,9 @@ pub(super) const CHILDREN: &[&str] = &[
     "servers",
     "up",
 ];
+
+/// The timeout of a server's ZooKeeper session.
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The parent znode of requests, and the prefix of their names.
 const REQUESTS: &str = "requests";

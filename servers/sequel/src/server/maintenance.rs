@@ -73,14 +73,15 @@ impl Maintenance {
                 turn: now.turn.clone(),
             };
             let done = async {
-                if registered != Some(session.id()) {
-                    register(&session, &root, &name).await?;
-                    registered = Some(session.id());
-                }
                 if about != told {
                     let text = serde_json::to_vec(&about).unwrap_or_default();
                     session.write(&format!("{root}/servers/{name}"), &text).await?;
                     told = about;
+                }
+                // The state comes first, or others would take that of a previous version for a running server's.
+                if registered != Some(session.id()) {
+                    register(&session, &root, &name).await?;
+                    registered = Some(session.id());
                 }
                 // The owner may have stopped.
                 let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;

@@ -224,7 +224,7 @@ impl Server {
         };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),
-            session_timeout: Duration::from_secs(6),
+            session_timeout: log::SESSION_TIMEOUT,
             operation_timeout: Duration::from_secs(5),
             access: Access::server(&config.security, config.zookeeper.root(), log::CHILDREN),
         };

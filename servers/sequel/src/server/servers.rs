@@ -9,7 +9,7 @@ use crate::core::Hold;
 use crate::core::turn::OpenTurn;
 use crate::storage::{Installation, Instance};
 
-/// What this version can execute beyond turns. Level 1 has advisory locks and SQLite's pragmas.
+/// What this version can execute. It does not start beside a running server with a lower level.
 pub const FEATURE_LEVEL: u32 = 1;
 
 /// The state that a server publishes.
@@ -35,14 +35,14 @@ pub struct ServerInfo {
     /// The hold at which it has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Hold>,
-    /// Whether the server commits only writes that have the recorded outcomes. Older versions do not.
+    /// Every server sets this, because 0.3.0 otherwise ignores its checksums.
     pub verifies_outcomes: bool,
     /// The position of a batch whose outcome on it differs from the recorded one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged: Option<u64>,
-    /// Whether the server can apply transactions that clients hold open. Older versions cannot.
+    /// Every server sets this, because 0.3.0 otherwise refuses turns.
     pub knows_turns: bool,
-    /// The [`FEATURE_LEVEL`] of its version.
+    /// The [`FEATURE_LEVEL`] of the server's version. Without it, 0.3.0 refuses writes with pragmas.
     pub feature_level: u32,
     /// The turn that it holds or waits for.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -7,3 +7,4 @@ mod log;
 mod operator;
 mod outcomes;
 mod statements;
+mod versions;
