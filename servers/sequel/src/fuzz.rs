@@ -125,7 +125,7 @@ fn statement_in_a_session() {
             let tokens = Tokens::of(text);
             let _ = (Control::of(&tokens), Control::of(&Tokens::in_dialect(Dialect::Sqlite, text)));
             let _ = (sql::block_body(&tokens), sql::stores_rows(&tokens), sql::bypasses_read_only(&tokens));
-            let _ = (sql::tag_without_rows(&tokens), sql::with_lock_wrappers(text, true));
+            let _ = (sql::tag_without_rows(&tokens), sql::with_lock_wrappers(text));
             let _ = prepared
                 .take()
                 .filter(|_| tokens.is(0, "execute"))

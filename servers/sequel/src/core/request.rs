@@ -17,8 +17,8 @@ pub const MAX_REQUESTS: usize = 128;
 /// The setting with the pragmas of SQLite that differ from their defaults. No setting of PostgreSQL has such a name.
 pub const PRAGMAS: &str = "sqlite pragmas";
 
-/// The setting with which a request fails where its result would differ from that of a plain SQLite. Older versions
-/// lack these checks, so a request has it only once all servers are upgraded.
+/// The setting with which a request fails where its result would differ from that of a plain SQLite. A stored
+/// request without it is replayed without these checks.
 pub const SQLITE_CHECKS: &str = "sqlite checks";
 
 /// The prefix of every batch. A znode without it is foreign.

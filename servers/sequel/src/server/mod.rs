@@ -21,7 +21,6 @@ pub(crate) mod records;
 mod roles;
 pub mod servers;
 mod sizes;
-mod upgrades;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -219,8 +218,6 @@ impl Server {
             status,
             session: session.clone(),
             root: config.zookeeper.root().into(),
-            all_know_turns: Arc::default(),
-            upgrades: Arc::new(upgrades::Upgrades::new(config.name.clone())),
         };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorumkv_zookeeper::Session;
@@ -10,12 +9,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::servers::{self, ServerInfo};
-use super::upgrades::Upgrades;
 use super::{Event, Status, admission, roles};
-use crate::core::request::{Request, SQLITE_CHECKS, Work};
+use crate::core::request::{Request, Work};
 use crate::core::turn::{Grant, OpenTurn, TurnScript};
 use crate::core::{Answer, Reply};
-use crate::storage::postgres::EXACT;
 use crate::wire::Message;
 
 /// How long a client waits for a faulty server before it is told to try another.
@@ -29,9 +26,6 @@ pub struct Orderer {
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
     pub(super) root: Arc<str>,
-    /// Whether all servers were seen to know turns. An older one that joins later stops at the first turn.
-    pub(super) all_know_turns: Arc<AtomicBool>,
-    pub(super) upgrades: Arc<Upgrades>,
 }
 
 /// A granted turn. Dropping it aborts the turn.
@@ -56,11 +50,6 @@ pub(super) fn refused(error: &Message) -> Answer {
     Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })
 }
 
-fn not_upgraded(what: &str, server: &str) -> Answer {
-    let message = format!("{what} only when all servers are upgraded, and {server} is not");
-    refused(&Message::error("0A000", message).hint("Upgrade that server, or remove it with sequeld forget."))
-}
-
 impl Orderer {
     async fn servers(&self) -> Result<BTreeMap<String, (ServerInfo, bool)>, Answer> {
         let listed = async {
@@ -79,47 +68,9 @@ impl Orderer {
         roles::refusal(&self.servers().await?).map_or(Ok(()), |error| Err(refused(&error)))
     }
 
-    /// Refuses a turn while a server could not apply it. Offline servers count too.
-    async fn check_versions(&self) -> Result<(), Answer> {
-        if self.all_know_turns.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        if let Some((name, _)) = self.servers().await?.iter().find(|(_, (about, _))| !about.knows_turns) {
-            return Err(not_upgraded("a transaction that is held open can write", name));
-        }
-        self.all_know_turns.store(true, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Refuses a feature while a server has a lower feature level. `what` begins the error's sentence.
-    pub(super) async fn check_upgraded(&self, what: &str) -> Result<(), Answer> {
-        let result = if let Some(known) = self.upgrades.known() {
-            known
-        } else {
-            let servers = self.servers().await?;
-            self.upgrades.learn(servers.into_iter().map(|(name, (about, _))| (name, about)))
-        };
-        result.map_err(|server| not_upgraded(what, &server))
-    }
-
-    /// Refuses a request that may not be ordered. While there is an older server, it also removes the optional
-    /// settings that this server would ignore.
-    async fn admit(&self, request: &mut Request) -> Result<(), Answer> {
-        let is_optional = |(name, _): &(String, String)| name == EXACT || name == SQLITE_CHECKS;
-        if request.has_pragmas() || request.settings.iter().any(is_optional) {
-            match self.check_upgraded("a session that has changed a pragma can write").await {
-                Err(Answer::Reply(_)) if !request.has_pragmas() => {
-                    request.settings.retain(|own| !is_optional(own));
-                }
-                checked => checked?,
-            }
-        }
-        self.check_roles(request).await
-    }
-
     /// Replicates a request, and returns its local result.
-    pub async fn order(&self, mut request: Request) -> Answer {
-        if let Err(refusal) = self.admit(&mut request).await {
+    pub async fn order(&self, request: Request) -> Answer {
+        if let Err(refusal) = self.check_roles(&request).await {
             return refusal;
         }
         let (reply, answer) = oneshot::channel();
@@ -131,7 +82,6 @@ impl Orderer {
 
     /// Orders a turn for the client with this description, and waits until it is granted.
     pub(super) async fn take_turn(&self, client: String) -> Result<(Grant, Turn), Answer> {
-        self.check_versions().await?;
         let request = Request { work: Work::Turn(client), ..Request::default() };
         let ((reply, answer), (grant, granted)) = (oneshot::channel(), oneshot::channel());
         let (script, filled) = oneshot::channel();
@@ -146,8 +96,8 @@ impl Orderer {
     }
 
     /// Replicates the writes of a turn, and returns their local result.
-    pub(super) async fn fill(&self, turn: Turn, mut script: TurnScript) -> Answer {
-        if let Err(refusal) = self.admit(&mut script.request).await {
+    pub(super) async fn fill(&self, turn: Turn, script: TurnScript) -> Answer {
+        if let Err(refusal) = self.check_roles(&script.request).await {
             return refusal;
         }
         // If the owner has stopped, the answer says so.

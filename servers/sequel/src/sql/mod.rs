@@ -45,7 +45,7 @@ pub use counters::{COUNTERS, check_counters, unknown_counter};
 pub use effects::stores_rows;
 pub use escapes::unescaped;
 pub use kind::{Kind, bypasses_read_only, kind};
-pub use locks::{Locking, calls_unwrapped, parse_timeout, tag_without_rows, with_lock_wrappers};
+pub use locks::{Locking, parse_timeout, tag_without_rows, with_lock_wrappers};
 pub(crate) use parameters::FIRST_USER_OID;
 pub use parameters::pin_types;
 pub use reach::{Reach, Reaches};

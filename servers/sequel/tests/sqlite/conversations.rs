@@ -117,17 +117,3 @@ fn a_prepared_write_does_not_return_a_number_as_text() -> Result<()> {
     }
     Ok(())
 }
-
-#[test]
-fn pragmas_are_refused_while_a_server_would_ignore_them() -> Result<()> {
-    let (servers, log) = start()?;
-    log.runtime.block_on(log.session.create("/sequel/servers/old", br#"{"knows_turns": true}"#))?;
-    log.execute(&servers, 0, "PRAGMA foreign_keys = ON; CREATE TABLE t (n integer)")?;
-    log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
-    let client = log.client(&servers, 0)?;
-    for sql in ["PRAGMA foreign_keys = OFF; DELETE FROM t", "DELETE FROM t"] {
-        assert_eq!(answer(&log, &client, sql), Err("0A000".to_owned()), "{sql}");
-    }
-    assert_eq!(log.rows(&servers, 1)?, 1);
-    Ok(())
-}

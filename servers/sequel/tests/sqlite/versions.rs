@@ -44,7 +44,11 @@ fn a_server_starts_only_once_an_unsupported_one_has_stopped() -> Result<()> {
     until("the server has connected", || Ok(servers.log(0).contains("connected to ZooKeeper")))?;
     log.runtime.block_on(log.session.delete("/sequel/up/old"))?;
     servers.wait_until_serving(0)?;
-    log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
-    assert_eq!(log.rows(&servers, 0)?, 1);
+    log.execute(&servers, 0, "PRAGMA foreign_keys = OFF; INSERT INTO t VALUES (1)")?;
+    let client = log.client(&servers, 0)?;
+    for sql in ["BEGIN", "INSERT INTO t VALUES (2)", "COMMIT"] {
+        log.runtime.block_on(client.batch_execute(sql))?;
+    }
+    assert_eq!(log.rows(&servers, 0)?, 2);
     Ok(())
 }

@@ -9,6 +9,7 @@ use super::answers::{self, failed_barrier, is_notices, put_result, refusal};
 use super::effects::{check_request, isolation};
 use super::group::{Group, Item, PendingEdit, done, query};
 use super::handover::Handover;
+use super::locks::SessionLocks;
 use super::locks::WriteOutcome;
 use super::resets;
 use super::rights::Action;
@@ -242,7 +243,9 @@ impl Session {
 
     /// Gives a request its name, and the settings of sequeld.
     pub(super) fn complete_request(&mut self, request: &mut Request) -> Result<(), Message> {
-        self.locks.mark(request);
+        if self.dialect == Dialect::Postgres {
+            SessionLocks::mark(request);
+        }
         request.name = self.settings.request.take();
         if request.name.as_ref().is_some_and(|name| name.len() > MAX_NAME) {
             return Err(Message::error("22023", format!("sequel.request is longer than {MAX_NAME} bytes")));

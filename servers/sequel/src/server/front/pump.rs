@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use futures::future::OptionFuture;
 use quorumkv_secure::{Event, Record, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
@@ -67,7 +66,7 @@ impl Front {
         cancelled: &Notify,
     ) -> io::Result<()> {
         let Connected { stream: database, greeting } = connected;
-        let agent = Agent::new(self, &greeting).await;
+        let agent = Agent::new(self, &greeting);
         frame(&mut session.to_client, b'R', |out| out.put_i32(0));
         for frame in greeting {
             // Between responses, the session forwards everything that it need not rewrite.
@@ -286,7 +285,6 @@ impl Pump<'_> {
         let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
         let (works_in_turn, may_drain) =
             (turn.is_held() && !session.is_idle(), session.is_between_transactions());
-        let upgraded = self.agent.filter(|_| may_drain && !session.locks.is_enabled).map(Agent::upgraded);
         tokio::select! {
             // Send a pending query before polling anything else, unless the session has lost its locks.
             biased;
@@ -302,7 +300,6 @@ impl Pump<'_> {
                 self.on_turn_event(event).await?;
             }
             () = &mut self.cancellation, if awaits_turn => session.on_no_turn(cancellation()),
-            Some(()) = OptionFuture::from(upgraded) => {}
             () = &mut self.draining, if may_drain => {
                 return Err(Message::error("57P01", "terminating connection because the server is stopping").into());
             }

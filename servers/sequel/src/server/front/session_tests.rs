@@ -327,7 +327,8 @@ fn writes_carry_the_settings_of_their_session() {
     session.on_database(&frames(&mut row).remove(0));
     session.on_database(&Conversation::ready(b'I'));
     let request = session.take_order().expect("a request");
-    assert_eq!(request.settings, [("TimeZone".to_owned(), "Asia/Tokyo".to_owned())]);
+    let settings = [("TimeZone", "Asia/Tokyo"), ("sequel.locks", "refuse")];
+    assert_eq!(request.settings, settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
     assert!(session.to_client.is_empty(), "the client has asked nothing of this");
 }
 

@@ -103,8 +103,6 @@ pub(super) struct Statements {
     templates: HashMap<String, Template>,
     /// Whether the client's transactions are read-only.
     pub(super) read_only: bool,
-    /// Whether calls of advisory lock functions go to their wrappers.
-    pub(super) wraps_locks: bool,
 }
 
 impl Prepared {
@@ -283,7 +281,6 @@ impl Statements {
             portals: HashMap::new(),
             templates: HashMap::new(),
             read_only: false,
-            wraps_locks: false,
         }
     }
 
@@ -306,7 +303,7 @@ impl Statements {
 
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
         let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
-        let sql = &*with_lock_wrappers(sql, self.wraps_locks);
+        let sql = &*if self.dialect == Dialect::Postgres { with_lock_wrappers(sql) } else { sql.into() };
         let tokens = Tokens::in_dialect(self.dialect, sql);
         if tokens.text(0) == ";" {
             // The database skips empty statements, also in a `Parse`.

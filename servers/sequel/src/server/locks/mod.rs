@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::Orderer;
 use crate::core::locks::{Denial, Lock};
 
-/// How long a client waits for a release to be stored, or for the first look at the cluster.
+/// How long a client waits for a release to be stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lock service of one server.
@@ -22,8 +22,6 @@ pub struct Locks {
     orderer: Orderer,
     demand: Mutex<Demand>,
     demand_changed: Notify,
-    /// Whether all servers use the table, once that is known.
-    enabled: watch::Sender<Option<bool>>,
     /// The ZooKeeper session whose locks are valid.
     lease: watch::Sender<Option<i64>>,
 }
@@ -68,41 +66,19 @@ impl Locks {
             orderer,
             demand: Mutex::default(),
             demand_changed: Notify::new(),
-            enabled: watch::Sender::default(),
             lease: watch::Sender::default(),
         }
     }
 
     /// Registers a client.
-    pub(super) async fn client(&self) -> LockClient<'_> {
-        // If that stays unknown, the client is warned as during an upgrade.
-        let _ = timeout(STORE_TIMEOUT, self.enabled.subscribe().wait_for(Option::is_some)).await;
+    pub(super) fn client(&self) -> LockClient<'_> {
         let mut demand = self.demand.lock();
         demand.last_client += 1;
         LockClient { locks: self, id: demand.last_client }
     }
-
-    fn is_enabled(&self) -> bool {
-        *self.enabled.borrow() == Some(true)
-    }
 }
 
 impl LockClient<'_> {
-    /// Whether all servers use the table.
-    pub(super) fn is_enabled(&self) -> bool {
-        self.locks.is_enabled()
-    }
-
-    /// Waits until they do.
-    pub(super) async fn enabled(&self) {
-        let _ = self.locks.enabled.subscribe().wait_for(|is_enabled| *is_enabled == Some(true)).await;
-    }
-
-    /// Whether any server may use the table by now; `None` without ZooKeeper.
-    pub(super) async fn find_table(&self) -> Option<bool> {
-        timeout(STORE_TIMEOUT, self.locks.find_table()).await.ok()?
-    }
-
     pub(super) fn held(&self) -> BTreeSet<Lock> {
         let demand = self.locks.demand.lock();
         demand.clients.get(&self.id).map(|holdings| holdings.locks.clone()).unwrap_or_default()

@@ -21,7 +21,7 @@ const LEASE: Duration = Duration::from_secs(4);
 /// server notices the broken connection and lets its lease end.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// The interval between looks for servers that are gone or upgraded.
+/// The interval between looks for servers that are gone.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -151,36 +151,22 @@ impl Locks {
     }
 
     async fn sweep(&self) -> Option<()> {
+        while let Err(error) = self.create_table(&self.session().await?).await {
+            debug!(%error, "cannot create the lock table");
+            sleep(RETRY_AFTER).await;
+        }
         loop {
-            let session = self.session().await?;
-            let swept =
-                if self.is_enabled() { self.purge(&session).await } else { self.enable(&session).await };
-            if let Err(error) = swept {
+            if let Err(error) = self.purge(&self.session().await?).await {
                 debug!(%error, "maintenance of the lock table postponed");
             }
             sleep(SWEEP_EVERY).await;
         }
     }
 
-    /// Creates the table once all servers are upgraded. From then on its existence decides, since a server that
-    /// is only getting its copy looks like an older one.
-    async fn enable(&self, session: &Session) -> Result<(), StoreError> {
-        if self.orderer.check_upgraded("advisory locks hold on all servers").await.is_ok() {
-            session.create(&self.path(), &postcard::to_allocvec(&LockTable::default())?).await?;
-        }
-        self.enabled.send_replace(Some(session.created(&self.path()).await?.is_some()));
+    /// Creates the table unless it exists. Requests for locks are retried until then.
+    async fn create_table(&self, session: &Session) -> Result<(), StoreError> {
+        session.create(&self.path(), &postcard::to_allocvec(&LockTable::default())?).await?;
         Ok(())
-    }
-
-    /// Looks for the table ahead of the next sweep.
-    pub(super) async fn find_table(&self) -> Option<bool> {
-        let session = self.session().await?;
-        session.sync(&self.path()).await.ok()?;
-        let exists = session.created(&self.path()).await.ok()?.is_some();
-        if exists {
-            self.enabled.send_replace(Some(true));
-        }
-        Some(exists)
     }
 
     /// Removes the claims of servers whose sessions have ended.

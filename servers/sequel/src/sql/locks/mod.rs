@@ -9,8 +9,8 @@ mod wrappers;
 use std::time::Duration;
 
 pub use skipped::tag_without_rows;
-pub(super) use wrappers::is_wrapper;
-pub use wrappers::{calls_unwrapped, with_lock_wrappers};
+pub use wrappers::with_lock_wrappers;
+pub(super) use wrappers::{calls_unwrapped, is_wrapper};
 
 use super::Tokens;
 

@@ -20,12 +20,11 @@ const FUNCTIONS: &[&str] = &[
     "pg_try_advisory_xact_lock_shared",
 ];
 
-/// A statement that calls the wrappers, also in its body. Unless `is_enabled`, it calls none of them, since an
-/// older server lacks them.
+/// A statement that calls the wrappers, also in its body.
 #[must_use]
-pub fn with_lock_wrappers(sql: &str, is_enabled: bool) -> Cow<'_, str> {
+pub fn with_lock_wrappers(sql: &str) -> Cow<'_, str> {
     if ["dvisory_", "DVISORY_"].iter().any(|part| sql.contains(part)) {
-        rewritten(sql, is_enabled, 0).into()
+        rewritten(sql, 0).into()
     } else {
         sql.into()
     }
@@ -33,7 +32,7 @@ pub fn with_lock_wrappers(sql: &str, is_enabled: bool) -> Cow<'_, str> {
 
 /// The first of these functions that is called, other than by its wrapper.
 #[must_use]
-pub fn calls_unwrapped<'a>(tokens: &Tokens<'a>, functions: &[&str]) -> Option<&'a str> {
+pub(in crate::sql) fn calls_unwrapped<'a>(tokens: &Tokens<'a>, functions: &[&str]) -> Option<&'a str> {
     (0..tokens.len())
         .find(|&at| tokens.is_call(at, functions) && !is_wrapper(tokens, at))
         .map(|at| tokens.unquoted(at))
@@ -44,22 +43,20 @@ pub(in crate::sql) fn is_wrapper(tokens: &Tokens<'_>, at: usize) -> bool {
     tokens.is_call(at, FUNCTIONS) && tokens.is_named(tokens.qualified(at), &["sequel"])
 }
 
-fn rewritten(sql: &str, is_enabled: bool, depth: usize) -> String {
+fn rewritten(sql: &str, depth: usize) -> String {
     let (tokens, mut edits) = (Tokens::of(sql), Vec::new());
     for at in (0..tokens.len()).filter(|&at| tokens.is_call(at, FUNCTIONS)) {
         let first = tokens.qualified(at);
         let schema = tokens.range(first).start..tokens.range(at).start;
         let is_call = !tokens.follows(first, &["exists", "function", "routine"]);
-        if is_enabled && is_call && (first == at || tokens.is_named(first, &["pg_catalog"])) {
+        if is_call && (first == at || tokens.is_named(first, &["pg_catalog"])) {
             edits.push((schema, "sequel.".to_owned()));
-        } else if !(is_enabled && is_call) && is_wrapper(&tokens, at) {
+        } else if !is_call && is_wrapper(&tokens, at) {
             edits.push((schema, "pg_catalog.".to_owned()));
         }
     }
     for (at, body) in bodies(&tokens).into_iter().filter(|_| depth < MAX_BODY_DEPTH) {
-        edits.extend(
-            body.map(|body| (tokens.range(at), body.quoted(&rewritten(&body.text, is_enabled, depth + 1)))),
-        );
+        edits.extend(body.map(|body| (tokens.range(at), body.quoted(&rewritten(&body.text, depth + 1)))));
     }
     edited(sql, edits)
 }
@@ -69,17 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_calls_are_wrapped_and_only_once_all_servers_have_the_wrappers() {
+    fn only_calls_are_wrapped() {
         let block =
             |schema| format!("DO 'BEGIN PERFORM {schema}pg_advisory_lock(1), ''pg_advisory_lock(2)''; END'");
-        for (schema, enabled, disabled) in [
-            ("", "sequel.", ""),
-            ("pg_catalog.", "sequel.", "pg_catalog."),
-            ("sequel.", "sequel.", "pg_catalog."),
-            ("other.", "other.", "other."),
-        ] {
-            assert_eq!(with_lock_wrappers(&block(schema), true), block(enabled));
-            assert_eq!(with_lock_wrappers(&block(schema), false), block(disabled));
+        for (schema, wrapped) in
+            [("", "sequel."), ("pg_catalog.", "sequel."), ("sequel.", "sequel."), ("other.", "other.")]
+        {
+            assert_eq!(with_lock_wrappers(&block(schema)), block(wrapped));
         }
     }
 }

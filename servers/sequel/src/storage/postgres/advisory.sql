@@ -3,7 +3,7 @@
 --   ask      a client's session. It gets the lock from the cluster, and then takes PostgreSQL's own, which counts and releases it.
 --   replay   the applier, in a transaction whose session has held the locks. It returns the results that the session has seen.
 --   refuse   the applier, in any other write.
---   (none)   a direct connection, or a write from before the upgrade. They are PostgreSQL's functions.
+--   (none)   a direct connection, or a write that a release before 0.3.0 has stored. They are PostgreSQL's functions.
 --
 -- Errors have the code assert_failure, which WHEN OTHERS does not catch: a replay would not take the handler's path.
 

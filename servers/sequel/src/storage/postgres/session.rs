@@ -11,7 +11,7 @@ use crate::storage::DatabaseError;
 pub(crate) const DEFINED: &str = "sequel.defined";
 
 /// The setting of a request with which `current_setting()` goes by that list. It lists the settings that the
-/// request may define unnoticed. Older versions ignore it, so it is sent only once all servers are upgraded.
+/// request may define unnoticed. A stored request may lack it (`sequel.empty_setting()`).
 pub(crate) const EXACT: &str = "sequel.exact";
 
 /// The setting of a request that names the channel for the markers around its notifications, and their payloads.

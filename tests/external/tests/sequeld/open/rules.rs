@@ -9,7 +9,6 @@ use quorumkv_tests::sequeld::Kind;
 use tokio::time::timeout;
 use tokio_postgres::NoTls;
 
-use super::super::operator::sequeld;
 use super::{answer, converse, ensure_values, holder, start};
 
 const NO_LIMIT: &[&str] = &["--turn-idle-timeout", "0s"];
@@ -190,19 +189,15 @@ fn the_session_of_a_client_commits_no_write() -> Result<()> {
 }
 
 #[test]
-fn no_turn_is_ordered_while_an_older_server_is_known() -> Result<()> {
-    let (servers, log) = start(1, Kind::Postgres, &[])?;
-    let older = br#"{"address": "127.0.0.1:1", "verifies_outcomes": true}"#;
-    log.runtime.block_on(log.session.create("/sequel/servers/older", older))?;
-    let client = log.client(&servers, 0)?;
-    let insert = "INSERT INTO t (v) VALUES ('a')";
-    converse(&log, &client, &[("BEGIN", ""), (insert, "0A000"), ("ROLLBACK", ""), (insert, "")]);
-    converse(
-        &log,
-        &client,
-        &[("BEGIN", ""), ("SELECT 1 FROM pg_advisory_xact_lock(1)", "1"), ("COMMIT", "")],
-    );
-    ensure!(sequeld(&["forget", "--zookeeper", &servers.zookeeper, "--name=older"])?.status.success());
-    converse(&log, &client, &[("BEGIN", ""), (insert, ""), ("COMMIT", "")]);
-    ensure_values(&log, &servers, "a,a")
+fn the_entry_of_a_stopped_server_withholds_neither_turns_nor_locks() -> Result<()> {
+    let (mut servers, log) = start(2, Kind::Postgres, &[])?;
+    let stopped = br#"{"address": "127.0.0.1:1", "verifies_outcomes": true}"#;
+    log.runtime.block_on(log.session.create("/sequel/servers/stopped", stopped))?;
+    servers.kill(1)?;
+    servers.restart(1)?;
+    let (one, other) = (log.client(&servers, 0)?, log.client(&servers, 1)?);
+    let (lock, insert) = ("SELECT pg_try_advisory_lock(1)", "INSERT INTO t (v) VALUES ('a')");
+    converse(&log, &one, &[(lock, "t")]);
+    converse(&log, &other, &[(lock, "f"), ("BEGIN", ""), (insert, ""), ("COMMIT", "")]);
+    ensure_values(&log, &servers, "a")
 }

@@ -74,12 +74,11 @@ enum Verdict {
 
 impl<'a> Agent<'a> {
     /// The agent of the session with this greeting; `None` on SQLite.
-    pub(in crate::server::front) async fn new(front: &'a Front, greeting: &[Frame]) -> Option<Self> {
+    pub(in crate::server::front) fn new(front: &'a Front, greeting: &[Frame]) -> Option<Self> {
         let (locks, monitor) = front.locks.as_ref()?;
         let process = Body(greeting.iter().find(|frame| frame.tag() == b'K')?.body()).i32().ok()?;
-        let client = locks.client().await;
         Some(Self {
-            client,
+            client: locks.client(),
             monitor,
             orderer: &front.orderer,
             process,
@@ -91,15 +90,11 @@ impl<'a> Agent<'a> {
     /// Releases what the last statement has released, before its client learns that it has ended. An error ends
     /// the session.
     pub(in crate::server::front) async fn settle(&self, session: &mut Session) -> Result<(), Message> {
-        if !session.locks.is_enabled && session.is_between_transactions() && self.client.is_enabled() {
-            (session.locks.is_enabled, session.statements.wraps_locks) = (true, true);
-            session.locks.is_unsettled |= session.locks.is_warned;
-        }
         if session.is_idle() {
             session.locks.position = None;
             session.locks.may_have_bypassed &= !session.is_between_transactions();
             let last_write = session.locks.last_write.take();
-            if std::mem::take(&mut session.locks.is_unsettled) && session.locks.is_enabled {
+            if std::mem::take(&mut session.locks.is_unsettled) {
                 let holds_any = tokio::select! {
                     biased;
                     holds_any = self.follow_database() => holds_any,
@@ -123,11 +118,6 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Waits for the upgrade of the last server, at which an idle session has to claim the locks that it holds.
-    pub(in crate::server::front) async fn upgraded(&self) {
-        self.client.enabled().await;
-    }
-
     /// Notes the position of the database, before it gets a statement that may lock without asking.
     pub(in crate::server::front) fn before_statement(&self, session: &mut Session) {
         if session.locks.needs_check() {
@@ -149,15 +139,7 @@ impl<'a> Agent<'a> {
         script: &TurnScript,
     ) -> Result<(), Message> {
         let has_writes = script.results.iter().any(Option::is_some);
-        if !has_writes || !session.locks.may_have_bypassed {
-            return Ok(());
-        }
-        if !session.locks.is_enabled {
-            // Its turn does not exclude the sessions that use the table.
-            let exists = self.client.find_table().await.ok_or_else(|| errors::unavailable(NO_ZOOKEEPER))?;
-            return if exists { Err(errors::upgraded()) } else { Ok(()) };
-        }
-        if self.adopted.lock().is_empty() {
+        if !has_writes || !session.locks.may_have_bypassed || self.adopted.lock().is_empty() {
             return Ok(());
         }
         // A lock that has outlasted the rollback would also outlast the transaction of each applier.
@@ -294,11 +276,8 @@ impl<'a> Job<'a> {
             (true, true) => Stance::YieldsTurn,
             (true, false) => Stance::HoldsTurn,
         };
-        let (is_enabled, position) = (locks.is_enabled, locks.position.unwrap_or_default());
+        let position = locks.position.unwrap_or_default();
         let decide = |question| async move {
-            if !is_enabled {
-                return Verdict::Answer(true);
-            }
             agent.decide(question, stance, position).await.unwrap_or_else(Verdict::Fail)
         };
         let verdict = locks.question.map(|question| decide(question).boxed());

@@ -94,14 +94,6 @@ pub(super) fn kept_by_appliers() -> Message {
         .hint(WRAP)
 }
 
-pub(super) fn upgraded() -> Message {
-    Message::error(
-        "40001",
-        "the transaction is rolled back: it has taken an advisory lock before the upgrade ended",
-    )
-    .hint("Retry the transaction.")
-}
-
 pub(super) fn unavailable(reason: impl Display) -> Message {
     Message::error("57P03", format!("advisory locks are not available: {reason}"))
 }

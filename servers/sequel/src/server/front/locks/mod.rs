@@ -15,7 +15,6 @@ use bytes::BytesMut;
 pub(super) use agent::{Agent, Job};
 pub(super) use errors::{explain_reply, fatal, timed_out};
 
-use super::answers::warning;
 use super::group::Group;
 use super::session::Session;
 use super::statements::Bound;
@@ -32,8 +31,6 @@ pub(super) const CALLER: &str = "sequel.locks";
 /// The sans-IO part of a session's locks.
 #[derive(Debug, Default)]
 pub(super) struct SessionLocks {
-    /// Whether locks hold on all servers. It changes between transactions only.
-    pub(super) is_enabled: bool,
     /// How the current statement may lock.
     pub(super) expected: Locking,
     /// Whether it executes code that cannot be read.
@@ -56,7 +53,6 @@ pub(super) struct SessionLocks {
     failure: Option<Message>,
     /// Whether the current transaction may have taken a lock without asking the cluster.
     may_have_bypassed: bool,
-    is_warned: bool,
     /// The outcome of the current message's last write, which the client may not have been told yet.
     pub(super) last_write: Option<WriteOutcome>,
 }
@@ -122,23 +118,23 @@ impl SessionLocks {
                     .is_some_and(|bind| String::from_utf8_lossy(bind.body()).contains("_advisory_"))
         };
         self.expected.is_advisory |= reach.is_dynamic && statements.iter().any(mentions_lock);
-        self.may_have_bypassed |= self.needs_check() || self.expected.is_advisory && !self.is_enabled;
+        self.may_have_bypassed |= self.needs_check();
     }
 
     /// The error for relaying them, if a lock could end before it is noticed.
     pub(super) fn relay_refusal(&self) -> Option<Message> {
-        (self.is_enabled && self.expected.is_unwrapped).then(errors::unchecked)
+        self.expected.is_unwrapped.then(errors::unchecked)
     }
 
     /// Whether the current statement may take locks without asking.
     pub(super) const fn needs_check(&self) -> bool {
-        self.is_enabled && (self.expected.is_unwrapped || self.is_dynamic)
+        self.expected.is_unwrapped || self.is_dynamic
     }
 
     /// Tells the appliers what the wrappers do in this request.
-    pub(super) fn mark(&self, request: &mut Request) {
+    pub(super) fn mark(request: &mut Request) {
         let caller = if matches!(request.work, Work::Script(_)) { "replay" } else { "refuse" };
-        request.settings.extend(self.is_enabled.then(|| (CALLER.to_owned(), caller.to_owned())));
+        request.settings.push((CALLER.to_owned(), caller.to_owned()));
     }
 }
 
@@ -147,11 +143,6 @@ impl Session {
     pub(super) fn expect_locks(&mut self, group: &Group) {
         let Some(catalog) = &self.catalog else { return };
         self.locks.predict(&group.reach(catalog), &group.executed);
-        let is_local = self.locks.expected.is_advisory && !self.locks.is_enabled;
-        if is_local && !std::mem::replace(&mut self.locks.is_warned, true) {
-            let text = "advisory locks hold on this server only, until all servers are upgraded";
-            warning(text.to_owned()).put(&mut self.to_client);
-        }
     }
 
     /// Whether a group needs a transaction of this session because of locks. The applier can neither take one nor
@@ -164,12 +155,7 @@ impl Session {
                 || begins_with(&statement.sql, &queries)
                 || statement.sql.starts_with('(')
         };
-        self.locks.is_enabled
-            && (is_advisory
-                || has_nowait
-                || skips
-                || self.locks.holds_any
-                || locks_tables && !group.is_orderable())
+        (is_advisory || has_nowait || skips || self.locks.holds_any || locks_tables && !group.is_orderable())
             && group.executed.iter().any(accesses)
     }
 

@@ -1,6 +1,6 @@
 //! Classifies a statement by what it does to an open transaction.
 
-use crate::sql::{Kind, Tokens, calls_unwrapped, name};
+use crate::sql::{Kind, Tokens, name};
 
 /// PostgreSQL truncates longer identifiers.
 const MAX_NAME_BYTES: usize = 63;
@@ -21,9 +21,7 @@ pub(in crate::server::front) enum Class {
     },
     /// It runs read-only, and becomes a write if the database reports one.
     Read,
-    /// A read that waits for an advisory lock before all servers are upgraded. It takes the turn, as on the older ones.
-    Exclusion,
-    /// It locks rows or tables, which a read-only transaction cannot. It takes the turn too, and is not replicated.
+    /// It locks rows or tables, which a read-only transaction cannot. It takes the turn, and is not replicated.
     Lock,
     Write,
 }
@@ -51,16 +49,12 @@ impl Class {
             Kind::Read if tokens.is(0, "release") => Self::Release(savepoint()),
             Kind::Read if tokens.is_one_of(0, &["rollback", "abort"]) => Self::RollbackTo(savepoint()),
             Kind::Read | Kind::Copy if locks(tokens) => Self::Lock,
-            Kind::Read if calls_unwrapped(tokens, ADVISORY_LOCKS).is_some() => Self::Exclusion,
             Kind::Read | Kind::Copy => Self::Read,
         }
     }
 }
 
 const MODES: &[&str] = &["transaction", "transaction_deferrable", "transaction_isolation"];
-
-/// The functions that try a lock never wait, so they do not wait for a turn either.
-const ADVISORY_LOCKS: &[&str] = &["pg_advisory_xact_lock", "pg_advisory_xact_lock_shared"];
 
 fn locks(tokens: &Tokens<'_>) -> bool {
     if tokens.is(0, "lock") {
@@ -114,7 +108,7 @@ mod tests {
             ("SELECT 'FOR UPDATE'", Class::Read),
             ("LOCK t", Class::Lock),
             ("LOCK t IN ACCESS SHARE MODE", Class::Read),
-            ("SELECT pg_advisory_xact_lock(1)", Class::Exclusion),
+            ("SELECT pg_advisory_xact_lock(1)", Class::Read),
             ("SELECT pg_try_advisory_xact_lock(1)", Class::Read),
             ("COPY t FROM STDIN", Class::Write),
         ] {

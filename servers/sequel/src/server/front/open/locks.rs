@@ -125,8 +125,7 @@ impl Session {
     /// Whether a group is one statement that can skip all rows. It needs no barrier, since it reads rows only within its turn.
     pub(in crate::server::front) fn skips_or_takes_turn(&self, group: &Group) -> bool {
         let [bound] = &group.executed[..] else { return false };
-        self.locks.is_enabled
-            && self.locks.expected.skips
+        self.locks.expected.skips
             && group.end == End::Ready
             && !group.read_only(self.settings.read_only)
             && matches!(bound.statement.class(), Class::Lock | Class::Write)

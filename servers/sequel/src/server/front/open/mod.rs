@@ -260,7 +260,7 @@ impl Session {
             (Class::Mode, _) => self.set_modes(steps, &execution),
             (Class::Release(name) | Class::RollbackTo(name), _) => self.use_savepoint(steps, name),
             (Class::Savepoint(_) | Class::Session { .. }, _) => self.forward(steps, false, false),
-            (Class::Read | Class::Exclusion | Class::Lock | Class::Write, _) => {
+            (Class::Read | Class::Lock | Class::Write, _) => {
                 self.access(steps, &execution);
             }
         }

@@ -103,7 +103,7 @@ impl Session {
             return self.refuse(steps, &Message::error("25006", "cannot write in a read-only transaction"));
         }
         // A read-only transaction may lock tables too.
-        if self.locks.is_enabled && self.locks.expected.locks_tables && !self.open.has_turn() {
+        if self.locks.expected.locks_tables && !self.open.has_turn() {
             return self.request_turn(steps);
         }
         let reach = self.reach(&execution.bound);

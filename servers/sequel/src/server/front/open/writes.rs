@@ -6,7 +6,7 @@ use super::clock::{pin_copy, prepare_copy};
 use super::exchange::{Exchange, Role, Value};
 use super::reads::held_cursor;
 use super::unit::Execution;
-use super::{Block, Class, Stage, Steps};
+use super::{Block, Stage, Steps};
 use crate::core::Answer;
 use crate::core::turn::{Context, Digest, Grant, MAX_SCRIPT};
 use crate::server::front::session::{Session, State};
@@ -18,7 +18,7 @@ use crate::sql::{
     check_escaped_quotes,
 };
 use crate::storage::postgres::seed_text;
-use crate::wire::{Message, error_field};
+use crate::wire::Message;
 
 /// The turn of a session.
 #[derive(Debug)]
@@ -160,14 +160,6 @@ impl Session {
             Answer::ResultLost => Message::error("57P03", "the database has restarted").bytes(),
         };
         self.resume_steps(|session, steps, _| {
-            let only_locks = steps.units[0].execution.as_ref().is_some_and(|execution| {
-                !execution.writes
-                    && matches!(execution.bound.statement.class(), Class::Exclusion | Class::Lock)
-            });
-            // Until all servers are upgraded, a lock holds on this server only, as it does on the older ones.
-            if only_locks && error.get(5..).and_then(|body| error_field(body, b'C')) == Some("0A000") {
-                return session.forward(steps, true, true);
-            }
             session.fail_block();
             session.fail_steps(steps, &error);
         });
