@@ -5,8 +5,7 @@
 //! request succeeds does not vote, and advances past it.
 //!
 //! The ballot only decides whether a server may propose the error as the outcome (`outcomes`). Without it, a
-//! server that lacks a package would record its error, and stop all healthy ones. Servers of older versions,
-//! which read no records, also wait for the votes.
+//! server that lacks a package would record its error, and stop all healthy ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,8 +52,6 @@ pub struct Voter<'a> {
     pub serves: bool,
     /// Whether the request comes from one of its clients, which will receive that server's result.
     pub is_sender: bool,
-    /// Whether its version commits a write only with the recorded outcome.
-    pub verifies_outcomes: bool,
     /// Whether it is among the [`Absentees`].
     pub is_absentee: bool,
 }
@@ -117,13 +114,9 @@ impl Ballot {
             return Tally::Passed(voter.name);
         }
         let has_majority = self.has_majority(voters);
-        // The sender may succeed after all. Only the record keeps it from acknowledging that while others
-        // commit the error, so it is awaited unless the record binds every server.
-        let needs_sender = mutant!(
-            SlowSenderAwaited => true,
-            SenderOverruledBeforeUpgrade => false,
-            else voters.iter().any(|voter| !voter.verifies_outcomes)
-        );
+        // The sender may succeed after all, but the record keeps it from acknowledging that while others commit
+        // the error.
+        let needs_sender = mutant!(SlowSenderAwaited => true, else false);
         let is_awaited = |voter: &&Voter<'_>| {
             if is_overdue || voter.is_absentee {
                 voter.serves && (!has_majority || (voter.is_sender && needs_sender))
@@ -147,15 +140,7 @@ mod tests {
     }
 
     const fn at(name: &str, position: u64) -> Voter<'_> {
-        Voter {
-            name,
-            position,
-            runs: true,
-            serves: true,
-            is_sender: false,
-            verifies_outcomes: true,
-            is_absentee: false,
-        }
+        Voter { name, position, runs: true, serves: true, is_sender: false, is_absentee: false }
     }
 
     const fn with(third: Voter<'_>) -> [Voter<'_>; 3] {
@@ -188,15 +173,6 @@ mod tests {
     }
 
     #[test]
-    fn the_sender_is_awaited_while_any_server_ignores_the_records() {
-        for older in 0..3 {
-            let mut voters = with(Voter { is_sender: true, ..at("c", 5) });
-            voters[older].verifies_outcomes = false;
-            assert_eq!(ballot(&["a", "b"]).tally(7, &voters, true), Tally::Awaited("c"), "it is overruled");
-        }
-    }
-
-    #[test]
     fn a_server_that_has_delayed_a_ballot_is_not_awaited_for_a_while() {
         let subject = |time| BallotSubject { position: 7, time, sender: 1, needs_majority: false };
         let mut absentees = Absentees::default();
@@ -225,12 +201,5 @@ mod tests {
     fn the_deliberate_bug_in_waiting_is_found() {
         switch_for_this_thread(Some(Mutant::SlowSenderAwaited));
         a_majority_waits_for_a_slow_sender_only_until_the_ballot_is_overdue();
-    }
-
-    #[test]
-    #[should_panic = "it is overruled"]
-    fn the_deliberate_bug_in_upgrades_is_found() {
-        switch_for_this_thread(Some(Mutant::SenderOverruledBeforeUpgrade));
-        the_sender_is_awaited_while_any_server_ignores_the_records();
     }
 }

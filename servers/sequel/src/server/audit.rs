@@ -147,11 +147,7 @@ impl Auditor {
         (round.is_complete, round.is_in_progress) = (is_complete && !is_in_progress, is_in_progress);
         let Some(tables) = found.get(&self.name) else { return Ok(()) };
         let mut finding = self.orderer.status.borrow().finding.clone();
-        // A server of an older version may have committed a write with a different outcome from the recorded
-        // one.
-        let mut voters = found.clone();
-        voters.retain(|name, _| servers.get(name).is_some_and(|(about, _)| about.verifies_outcomes));
-        finding.outvoted = is_outvoted(tables, &voters, servers.len()).unwrap_or(finding.outvoted);
+        finding.outvoted = is_outvoted(tables, &found, servers.len()).unwrap_or(finding.outvoted);
         let lines = differences(&found);
         let has_all = servers.iter().all(|(name, (_, runs))| !runs || found.contains_key(name));
         if has_all {

@@ -47,7 +47,6 @@ pub(super) async fn consult(
                 runs: *runs,
                 serves: about.serving,
                 is_sender: about.sender == subject.sender,
-                verifies_outcomes: about.verifies_outcomes,
                 is_absentee: absentees.contains(now, name, &subject),
             })
             .collect();

@@ -22,7 +22,6 @@ impl World {
             name: NAMES[other],
             position: if other == id { subject.position } else { server.reached },
             is_sender: server.process.as_ref().is_some_and(|process| process.core.sender() == subject.sender),
-            verifies_outcomes: true,
             is_absentee: absentees.contains(now, NAMES[other], &subject),
             runs: server.process.is_some(),
             serves: server.process.as_ref().is_some_and(|process| process.core.is_serving()),

@@ -38,8 +38,7 @@ impl World {
             |position: &u64| *position >= self.log.trimmed && !self.log.records.contains_key(position);
         if proposal.iter().all(|(position, _)| is_open(position)) {
             for (position, record) in proposal {
-                // One server's missing privilege would stop all others, and older versions wait for the
-                // ballot.
+                // One server's missing privilege would stop all others.
                 let mut ballots = self.ballots.range((*position, i64::MIN)..=(*position, i64::MAX));
                 assert!(
                     !record.iter().any(|outcome| outcome == "ERROR 42501")
