@@ -102,7 +102,7 @@ pub struct OpenTurn {
     pub seconds: u64,
 }
 
-/// What a turn was taken for. It travels in the description of the client, which older versions only show.
+/// What a turn was taken for. It travels in the description of the client, which is stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnPurpose {
     /// A transaction that ends without another message of its client.

@@ -24,7 +24,7 @@ enum Stored {
     Abort,
     Inline(Bytes),
     Parts(usize),
-    // The same for a script with pragmas. An older version stops at these, where it would ignore the pragmas.
+    // 0.3.0 writes these for a script with pragmas. They mean the same as the two above.
     InlineWithPragmas(Bytes),
     PartsWithPragmas(usize),
 }
@@ -113,17 +113,13 @@ pub(super) async fn propose(
     let stored = match &decision {
         Decision::Abort => Stored::Abort,
         Decision::Commit(request) => match postcard::to_allocvec(request)? {
-            script if script.len() <= MAX_INLINE && request.has_pragmas() => {
-                Stored::InlineWithPragmas(script.into())
-            }
             script if script.len() <= MAX_INLINE => Stored::Inline(script.into()),
             script => {
                 // A part from an earlier attempt has the same content.
                 for (index, part) in script.chunks(MAX_BATCH).enumerate() {
                     session.create(&part_path(root, position, index), part).await?;
                 }
-                let count = script.len().div_ceil(MAX_BATCH);
-                if request.has_pragmas() { Stored::PartsWithPragmas(count) } else { Stored::Parts(count) }
+                Stored::Parts(script.len().div_ceil(MAX_BATCH))
             }
         },
     };
@@ -174,4 +170,17 @@ pub(super) async fn trim(session: &Session, root: &str, end: u64) -> Result<(), 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_decisions_that_0_3_0_stores_for_scripts_with_pragmas_are_read() {
+        assert!(
+            matches!(postcard::from_bytes(b"\x03\x01s"), Ok(Stored::InlineWithPragmas(script)) if script == "s")
+        );
+        assert!(matches!(postcard::from_bytes(b"\x04\x02"), Ok(Stored::PartsWithPragmas(2))));
+    }
 }

@@ -87,7 +87,7 @@ impl Maintenance {
                 let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
                 if now.serving {
                     trim(&session, &root, &now).await?;
-                    // A server of an older version trims only the requests.
+                    // Another server may have deleted the requests, and stopped before their outcomes.
                     let trimmed = trimmed(&session, &root).await?;
                     if trimmed / records::FOLDER_SIZE > trimmed_folders {
                         records::trim(&session, &root, trimmed).await?;

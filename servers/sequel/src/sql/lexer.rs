@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use squawk_lexer::{TokenKind, tokenize};
 
-use super::{Dialect, Tokens};
+use super::Dialect;
 
 /// The tokens of a text with their ranges, including whitespace and comments.
 pub(super) fn lex(dialect: Dialect, sql: &str) -> impl Iterator<Item = (TokenKind, Range<usize>)> {
@@ -55,33 +55,6 @@ fn sqlite_token(text: &str) -> Option<(TokenKind, usize)> {
     })
 }
 
-/// A statement of SQLite with comments and quoted names that both dialects read alike.
-///
-/// A server of an earlier version looks for `::` casts in a write by PostgreSQL's rules, and has to find the
-/// same ones.
-pub(super) fn unambiguous(sql: &str) -> String {
-    if !sql.contains("::") {
-        return sql.to_owned();
-    }
-    let token = |(kind, range): (TokenKind, Range<usize>)| {
-        let text = &sql[range];
-        match kind {
-            TokenKind::LineComment | TokenKind::BlockComment { .. }
-                if Tokens::of(&format!("{text}x")).text(0) != "x" =>
-            {
-                " ".to_owned()
-            }
-            TokenKind::QuotedIdent { terminated: true, .. } if text.starts_with(['[', '`']) => {
-                let inner = &text[1..text.len() - 1];
-                let name = if text.starts_with('`') { inner.replace("``", "`") } else { inner.to_owned() };
-                format!(" \"{}\" ", name.replace('"', "\"\""))
-            }
-            _ => text.to_owned(),
-        }
-    };
-    lex(Dialect::Sqlite, sql).map(token).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,14 +77,5 @@ mod tests {
             assert_eq!(split(Dialect::Sqlite, &sql), [statement, "SELECT 2"]);
         }
         assert_eq!(transactions(Dialect::Sqlite, "END; /* /* */ SELECT 1"), ["END; /* /* */ ", "SELECT 1"]);
-    }
-
-    #[test]
-    fn a_write_with_casts_is_read_alike_in_both_dialects() {
-        assert_eq!(unambiguous("SELECT [a] /* /* */"), "SELECT [a] /* /* */");
-        assert_eq!(
-            unambiguous("SELECT `it's`,[\"]/* /* */,/* kept */'a::b'"),
-            "SELECT  \"it's\" , \"\"\"\"  ,/* kept */'a::b'"
-        );
     }
 }

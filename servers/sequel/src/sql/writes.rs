@@ -9,7 +9,6 @@ use super::bodies::{Body, MAX_BODY_DEPTH, bodies, body, is_scalar};
 use super::boundaries::{ENDS_SESSION, ends_session};
 use super::handlers::{RERAISE, catches_missing_extension, unguarded};
 use super::kind::LARGE_OBJECTS;
-use super::lexer::unambiguous;
 use super::locks::{calls_unwrapped, is_wrapper};
 use super::warnings::{Text, warning};
 use super::{Catalog, Dialect, SideEffects, Tokens, casts, clock_words, times, unescaped};
@@ -128,7 +127,7 @@ pub fn write(dialect: Dialect, sql: &str, catalog: &Catalog) -> Result<Write, Me
             check_rename(sql)?;
         }
         // SQLite stores tables in key order, and its non-deterministic functions are overridden.
-        return Ok(Write { sql: unambiguous(sql), ..Write::default() });
+        return Ok(Write { sql: sql.to_owned(), ..Write::default() });
     }
     let tokens = Tokens::of(sql);
     check(&tokens)?;

@@ -22,7 +22,7 @@ use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Interrup
 /// sequeld's own tables. Every copy of the database includes them, and so can seed another server.
 ///
 /// The rowid of the one row of `_sequel_log` is the *data version*: the logical time of the last write that has
-/// succeeded. Older versions could not adopt a table with a further column.
+/// succeeded. Stored databases have no column for it.
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS _sequel_log (log TEXT NOT NULL, position INTEGER NOT NULL, time INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS _sequel_senders (sender INTEGER PRIMARY KEY, number INTEGER NOT NULL);
