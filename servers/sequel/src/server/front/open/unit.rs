@@ -27,11 +27,11 @@ pub(super) struct Execution {
     pub(super) message: Option<Frame>,
     /// Whether its portal was executed before.
     pub(super) is_resumed: bool,
-    /// Whether the client has not sent it, and expects no answer.
+    /// sequeld added this statement, so its answer is dropped.
     pub(super) is_own: bool,
     /// Whether the database has reported that it writes.
     pub(super) writes: bool,
-    /// The number of its notices that the client has from the attempt as a read.
+    /// Notices already sent to the client while the statement ran as a read.
     pub(super) notices: usize,
 }
 
