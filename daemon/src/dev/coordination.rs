@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{join_all, select_all, try_join_all};
-use quorumkv_keeper::ensemble::{self, Address, Servers};
+use quorumkv_keeper::core::ensemble::{self, Address, Servers};
 use quorumkv_keeper::server::{Config, Server, StartError, Whitelist};
 use quorumkv_secure::Security;
 use quorumkv_zookeeper::establish;

@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of, texts};
+use quorumkv_server::settings::Time;
 
-use crate::config::settings::Time;
 use crate::core::acl::{authenticate, fixup, permits, redacted};
 use crate::wire::jute::{Decoder, Encoder};
 use crate::wire::path;

@@ -1,5 +1,6 @@
 //! A coordination server that speaks ZooKeeper's client protocol: `keeperd`, or embedded with
-//! [`server::Server::start`].
+//! [`server::Server::start`]. docs/keeperd/embedding.md names the offered API; all other public items serve
+//! this workspace.
 //!
 //! # The life of a write
 //!
@@ -31,7 +32,7 @@
 //! |---|---|
 //! | [`wire`] | ZooKeeper's protocol: jute, paths, requests and replies |
 //! | [`core`] | the state machine, without IO; the simulator runs the same code |
-//! | `memory` | the core with a log in memory, for kvd's own keepers; internal |
+//! | [`memory`] | the core with a log in memory, for kvd's own keepers |
 //! | [`storage`] | the data directory: log, snapshots and identity |
 //! | [`server`] | sockets, tasks and clocks around the two |
 //! | `import` | reads the directories of Apache ZooKeeper |
@@ -45,26 +46,8 @@ pub mod core;
 #[cfg(test)]
 mod fuzz;
 mod import;
-#[doc(hidden)]
 pub mod memory;
 pub mod program;
-mod released;
 pub mod server;
 pub mod storage;
 pub mod wire;
-
-pub use self::core::ensemble;
-
-// Released paths of items that have moved.
-#[doc(hidden)]
-pub use self::{
-    core::{acl, prepare, state, tree, txn},
-    program::process,
-    wire::{jute, path},
-};
-#[doc(hidden)]
-pub use quorumkv_server::signals;
-#[doc(hidden)]
-pub mod monitoring {
-    pub use quorumkv_server::admin::{OPENMETRICS, register_build, register_process};
-}

@@ -1,6 +1,6 @@
 //! Bodies of requests.
 
-use quorumkv_keeper::jute::Encoder;
+use quorumkv_keeper::wire::jute::Encoder;
 
 use crate::Entry;
 use crate::encoded;

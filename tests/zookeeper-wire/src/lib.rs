@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::BytesMut;
-use quorumkv_keeper::jute::{Decoder, Encoder};
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 
 /// The deadline for a response.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);

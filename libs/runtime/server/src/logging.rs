@@ -169,8 +169,7 @@ fn write_all(stream: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
 }
 
 /// The level that a filter names, if it is only a level.
-#[must_use]
-pub fn level(filter: &str) -> Option<LevelFilter> {
+fn level(filter: &str) -> Option<LevelFilter> {
     canonical_level(filter).parse().ok()
 }
 

@@ -93,22 +93,8 @@ pub trait ServerFlags: Args + DeserializeOwned {
 /// # Panics
 /// The matches are not of a command with the flags of `F`, or these are not all optional.
 pub fn layered<F: ServerFlags>(matches: &ArgMatches) -> Result<F, SettingError> {
-    layered_from(matches, |given: &mut F| given.common().config.clone())
-}
-
-/// Like [`layered`], with the file that `file` names for the given flags.
-///
-/// # Errors
-/// The file's.
-///
-/// # Panics
-/// As [`layered`].
-pub fn layered_from<F: ServerFlags>(
-    matches: &ArgMatches,
-    file: impl FnOnce(&mut F) -> Option<PathBuf>,
-) -> Result<F, SettingError> {
     let mut given = F::from_arg_matches(matches).expect("optional flags of this command");
-    let Some(path) = file(&mut given) else { return Ok(given) };
+    let Some(path) = given.common().config.clone() else { return Ok(given) };
     let text =
         std::fs::read_to_string(&path).map_err(|source| SettingError::Read { path: path.clone(), source })?;
     let command = F::augment_args(Command::new(""));

@@ -1,21 +1,17 @@
 //! The raw settings: flags, `KEEPERD_…` variables and the TOML file. All are optional here; the parent module
 //! validates them and applies the defaults.
 
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
-use clap::{Args, Command, CommandFactory, Parser};
+use clap::Parser;
 use quorumkv_server::settings::{CommonFlags, ServerFlags, Time, listed};
 use serde::Deserialize;
-
-use super::PROFILE;
 
 /// A coordination server that any ZooKeeper client can use.
 ///
 /// Every flag has a variable (KEEPERD_PORT for --port) and a key in the --config file (port = 2181). Flags
 /// override variables, and variables override the file.
-// The fields are frozen: released programs name all of them in literals. The text above is that of `--help`.
-#[derive(Args, Deserialize, Clone, Debug, Default)]
+#[derive(Parser, Deserialize, Clone, Debug, Default)]
 #[command(after_help = EXAMPLE, mut_arg("config", |arg| arg.help("TOML file with any of these settings, or ZooKeeper's zoo.cfg")))]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Flags {
@@ -97,34 +93,6 @@ pub struct Flags {
 
 impl ServerFlags for Flags {
     fn common(&mut self) -> &mut CommonFlags {
-        &mut self.common
-    }
-}
-
-/// The whole command line, with variables and `--version`, for programs that embed a keeper.
-impl CommandFactory for Flags {
-    fn command() -> Command {
-        PROFILE.complete_command(Self::augment_args(Command::new(PROFILE.name)))
-    }
-
-    fn command_for_update() -> Command {
-        PROFILE.complete_command(Self::augment_args_for_update(Command::new(PROFILE.name)))
-    }
-}
-
-impl Parser for Flags {}
-
-/// In released builds, the common flags are direct fields.
-impl Deref for Flags {
-    type Target = CommonFlags;
-
-    fn deref(&self) -> &CommonFlags {
-        &self.common
-    }
-}
-
-impl DerefMut for Flags {
-    fn deref_mut(&mut self) -> &mut CommonFlags {
         &mut self.common
     }
 }

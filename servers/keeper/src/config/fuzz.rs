@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorumkv_fuzzing::{Case, fuzz, peak_of, texts};
+use quorumkv_server::settings;
 
 use super::flags::Flags;
-use super::{Config, properties, settings, zoo_cfg};
+use super::{Config, properties, zoo_cfg};
 use crate::core::ensemble::Servers;
 
 const ALL: &str = r#"host = "0.0.0.0"

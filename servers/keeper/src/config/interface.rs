@@ -27,7 +27,7 @@ pub(super) fn choose(
     let host = address_of(named.unwrap_or(if has_ipv6 { "::" } else { "0.0.0.0" }));
     let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let is_closed =
-        flags.security.settings().is_ok_and(|it| (it.tls, it.login) == (Mode::Require, Mode::Require));
+        flags.common.security.settings().is_ok_and(|it| (it.tls, it.login) == (Mode::Require, Mode::Require));
     if is_loopback || is_closed || flags.common.insecure == Some(true) {
         flags.common.host = Some(host);
         return None;

@@ -5,8 +5,6 @@ pub mod flags;
 mod interface;
 mod pod;
 mod properties;
-#[doc(hidden)]
-pub mod settings;
 mod takeover;
 mod zoo_cfg;
 mod zookeeper;
@@ -283,7 +281,7 @@ fn time(flag: &'static str, time: Option<Time>) -> Result<Option<Duration>, Sett
     Ok(Some(time))
 }
 
-/// In its released form, `--secure-port` takes the certificate for itself, and leaves the other ports plain.
+/// Without `--tls` or `--secure`, `--secure-port` takes the certificate for itself, and leaves the other ports plain.
 fn keep_other_ports_plain(security: &mut SecurityFlags) {
     if security.secure.is_none() {
         security.tls.get_or_insert(Mode::Off);

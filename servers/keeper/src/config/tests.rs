@@ -22,7 +22,7 @@ fn the_command_line_is_well_formed() {
 }
 
 #[test]
-fn only_the_released_form_of_the_secure_port_leaves_the_other_ports_plain() {
+fn a_secure_port_without_tls_or_secure_leaves_the_other_ports_plain() {
     let modes = |line: &str| {
         let arguments: Vec<_> = ["--data-dir", "d"].into_iter().chain(line.split(' ')).collect();
         let server = parse(&arguments).expect("settings").server;
@@ -32,15 +32,6 @@ fn only_the_released_form_of_the_secure_port_leaves_the_other_ports_plain() {
     assert_eq!(modes("--secure-port 1 --tls-cert c --tls-key k --tls allow"), "allow off true");
     assert_eq!(modes("--secure-port 1 --secure d"), "require require true");
     assert_eq!(modes("--tls-cert c --tls-key k"), "require off false");
-}
-
-#[test]
-fn the_released_fields_for_tls_are_still_fields_of_the_flags() {
-    let mut flags = Flags::default();
-    flags.tls_cert.replace("c".into());
-    assert!(
-        flags.common.security.tls_cert.is_some() && flags.tls_key.is_none() && flags.tls_client_ca.is_none()
-    );
 }
 
 #[test]

@@ -4,12 +4,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorumkv_server::settings::expand_path;
+use quorumkv_server::settings::{Time, expand_path};
 
 use super::ConfigError;
 use super::flags::Flags;
 use super::properties::Properties;
-use super::settings::Time;
 use crate::core::ensemble::Servers;
 use crate::server::{Limits, Whitelist};
 

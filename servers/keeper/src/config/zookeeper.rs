@@ -6,9 +6,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
+use quorumkv_server::settings::SettingError;
+
 use super::flags::Flags;
 use super::properties::{self, Properties};
-use super::settings::SettingError;
 use super::takeover::Takeover;
 use super::{ConfigError, demands, zoo_cfg};
 use crate::core::ensemble::Servers;
@@ -122,7 +123,7 @@ pub(super) fn apply(
     }
     let takeover = Takeover::take(&mut properties)?;
     let own = flags.clone();
-    let mut security = flags.security.clone();
+    let mut security = flags.common.security.clone();
     if flags.secure_port.is_some() || properties.keys().any(|key| key.ends_with("secureClientPort")) {
         super::keep_other_ports_plain(&mut security);
     }

@@ -273,17 +273,5 @@ pub fn redacted(acl: &[Acl], ids: &[Id]) -> Vec<Acl> {
     shown
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `fixup`")]
-pub fn fix(requested: &[RequestedAcl], ids: &[Id], x509_enabled: bool) -> Result<Vec<Acl>, ErrorCode> {
-    fixup(requested, ids, x509_enabled)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `visible_ids`")]
-pub fn told(ids: &[Id]) -> impl Iterator<Item = &Id> {
-    visible_ids(ids)
-}
-
 #[cfg(test)]
 mod tests;

@@ -68,13 +68,6 @@ use forwarder::Forwarder;
 use leader::Leader;
 use watches::Watches;
 
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    Forward as Ask, LatencyHistogram as Latencies, LeaderReply as Tell, Metrics as Measures,
-    Refusal as Refused,
-};
-
 /// Backpressure: a connection with this many bytes of output since the last flush is not read.
 const OUT_BYTES: usize = 1 << 20;
 

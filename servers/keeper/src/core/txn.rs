@@ -14,10 +14,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::wire::{Acl, EventKind, Stat};
 
-// Released names.
-#[doc(hidden)]
-pub use self::{ApplyResult as Applied, LoggedTxn as Logged, Origin as Asked};
-
 /// A change with its position in the total order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Txn {

@@ -56,10 +56,6 @@ pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
 pub use self::tls::{TlsConfig, TlsError};
 
-// Released names.
-#[doc(hidden)]
-pub use self::{TlsConfig as Secure, UnknownWord as NoWord};
-
 /// An event from other servers, for the replica.
 type PeerEvent = quorumkv_links::PeerEvent<crate::core::txn::LoggedTxn>;
 

@@ -59,12 +59,6 @@ pub use crate::core::ensemble::{Ensemble, Identity, InitialMember};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
 
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    InitialMember as First, SnapshotMeta as Kept, SnapshotReceiver as Incoming, SnapshotSource as Source,
-};
-
 /// Settings of snapshots and log.
 ///
 /// The fields are frozen: released programs name all of them in literals.

@@ -25,10 +25,6 @@ pub use request::{
 pub(crate) use response::framed;
 pub use response::{NameList, OpResult, Reply, encode_reply, notification};
 
-// Released names.
-#[doc(hidden)]
-pub use self::RequestedAcl as AskedAcl;
-
 /// The maximum packet length in bytes, without the length prefix: ZooKeeper's `jute.maxbuffer`.
 pub const MAX_PACKET: u32 = 0x000f_ffff;
 

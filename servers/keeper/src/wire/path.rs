@@ -118,12 +118,6 @@ pub fn is_permanent(path: &str) -> bool {
     matches!(path, ROOT | SYSTEM | QUOTA | CONFIG)
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `deepest_ancestor`")]
-pub fn deepest_above<'a>(path: &str, last_upto: impl Fn(&str) -> Option<&'a str>) -> Option<&'a str> {
-    deepest_ancestor(path, last_upto)
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use quorumkv_keeper::jute::{Decoder, Encoder};
-use quorumkv_keeper::tree::Tree;
+use quorumkv_keeper::core::tree::Tree;
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::{ErrorCode, op, permission};
 use quorumkv_secure::Mode;
 use tokio::net::TcpStream;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorumkv_keeper::ensemble::{self, Servers};
+use quorumkv_keeper::core::ensemble::{self, Servers};
 use quorumkv_keeper::server::{Config, Limits, Server};
 use tempfile::TempDir;
 use tokio::net::{TcpSocket, TcpStream};

@@ -13,7 +13,6 @@ mod limits;
 mod membership;
 mod raw;
 mod reconnect;
-mod released_api;
 mod secure;
 mod seeds;
 mod timeouts;

@@ -1,6 +1,6 @@
 //! Server lists that change between starts, and lists from ZooKeeper deployments.
 
-use quorumkv_keeper::ensemble::Servers;
+use quorumkv_keeper::core::ensemble::Servers;
 use quorumkv_keeper::server::Config;
 
 use crate::ensemble::{Ensemble, list};

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorumkv_keeper::jute::{Decoder, Encoder};
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_zookeeper_wire::{
     Hello, Packet, Welcome, body, encode_hello, encoded, framed, op, open_acl, request,
 };

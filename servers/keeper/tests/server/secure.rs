@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use md5::{Digest, Md5};
-use quorumkv_keeper::jute::{Decoder, Encoder};
 use quorumkv_keeper::server::{Config, Limits, Server, TlsConfig};
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::op;
 use quorumkv_secure::{ClientTls, Mode, Security, Settings, Stream, Trust, alpn, certs};
 use tempfile::TempDir;

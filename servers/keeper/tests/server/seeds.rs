@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use quorumkv_keeper::core::tree::Tree;
+use quorumkv_keeper::core::txn::{Change, Txn};
 use quorumkv_keeper::server::Server;
 use quorumkv_keeper::storage::{Directory, Seed};
-use quorumkv_keeper::tree::Tree;
-use quorumkv_keeper::txn::{Change, Txn};
 
 use crate::ensemble::{Ensemble, list};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorumkv_keeper::jute::Encoder;
 use quorumkv_keeper::server::Server;
+use quorumkv_keeper::wire::jute::Encoder;
 use quorumkv_keeper::wire::op;
 use quorumkv_wal::Operation;
 use tokio::runtime::{Builder, Handle};

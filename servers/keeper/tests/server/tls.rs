@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use clap::CommandFactory;
 use quorumkv_keeper::config::flags::Flags;
-use quorumkv_keeper::jute::{Decoder, Encoder};
 use quorumkv_keeper::server::{Config, Server, TlsConfig};
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::op;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::AsyncWriteExt;
@@ -195,7 +194,10 @@ async fn a_zoo_cfg_without_a_plain_port_opens_that_on_loopback_only() {
         let flags = [("config", &file), ("tls-cert", &secure.certificate), ("tls-key", &secure.key)];
         let flags = flags.map(|(flag, path)| format!("--{flag}={}", path.display()));
         let arguments = ["keeperd", "--insecure"].map(String::from).into_iter().chain(flags);
-        let matches = Flags::command().try_get_matches_from(arguments).expect("flags");
+        let matches = quorumkv_keeper::config::PROFILE
+            .command::<Flags>()
+            .try_get_matches_from(arguments)
+            .expect("flags");
         let read = quorumkv_keeper::config::Config::from_matches(&matches).expect("settings").server;
         // Only the ports are replaced, by free ones.
         let server = start(Config { port: 0, secure: Some(secure), ..read }).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
-use quorumkv_keeper::jute::Decoder;
+use quorumkv_keeper::wire::jute::Decoder;
 use quorumkv_zookeeper_wire::{Packet, op};
 
 /// Maps server-specific values to names that are the same for both servers.

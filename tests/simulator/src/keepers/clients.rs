@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorumkv_keeper::core::ConnectionId;
-use quorumkv_keeper::jute::{Decoder, Encoder};
+use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::{ErrorCode, op, xid};
 
 use super::history::{LOCK, SHARED};

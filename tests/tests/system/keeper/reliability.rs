@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorumkv_keeper::jute::Decoder;
+use quorumkv_keeper::wire::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_zookeeper_wire::{Answer, Connection, Hello, Session, body, op, open_acl};
 

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorumkv_keeper::jute::Decoder;
+use quorumkv_keeper::wire::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_zookeeper_wire::{Session, body, op, open_acl};
 

@@ -63,7 +63,7 @@ pub(super) fn flags(given: &Given, variables: &Variables) -> Result<Flags, Comma
     common.log_format = Some(if is_text { LogFormat::Human } else { LogFormat::Json });
     common.insecure = Some(true);
     // In etcd, only the role root makes an administrator.
-    common.admins = Some(String::new());
+    common.security.admins = Some(String::new());
     Ok(flags)
 }
 

@@ -3,7 +3,6 @@
 
 use std::any::TypeId;
 use std::net::IpAddr;
-use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
@@ -57,21 +56,6 @@ pub struct CommonFlags {
     #[command(flatten)]
     #[serde(skip)]
     pub security: SecurityFlags,
-}
-
-/// In released builds, `tls_cert`, `tls_key` and `tls_client_ca` are direct fields of keeperd's flags.
-impl Deref for CommonFlags {
-    type Target = SecurityFlags;
-
-    fn deref(&self) -> &SecurityFlags {
-        &self.security
-    }
-}
-
-impl DerefMut for CommonFlags {
-    fn deref_mut(&mut self) -> &mut SecurityFlags {
-        &mut self.security
-    }
 }
 
 /// The checked settings of every server.
@@ -165,14 +149,8 @@ impl Profile {
     /// `Option<bool>` may stand alone or have a value such as `no`.
     #[must_use]
     pub fn command<F: CommandFactory>(&self) -> Command {
-        self.complete_command(F::command())
-    }
-
-    /// Does the same for a command. Flags that have their variable already are left as they are.
-    #[must_use]
-    pub fn complete_command(&self, command: Command) -> Command {
         let version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("COMMIT"), ")");
-        command.name(self.name).version(version).max_term_width(110).mut_args(|arg| self.complete(arg))
+        F::command().name(self.name).version(version).max_term_width(110).mut_args(|arg| self.complete(arg))
     }
 
     /// As `KVD_`.
@@ -181,7 +159,7 @@ impl Profile {
     }
 
     fn complete(&self, mut arg: Arg) -> Arg {
-        let Some(flag) = arg.get_long().filter(|_| !arg.is_hide_set() && arg.get_env().is_none()) else {
+        let Some(flag) = arg.get_long().filter(|_| !arg.is_hide_set()) else {
             return arg;
         };
         let variable = self.variable_prefix() + &flag.to_uppercase().replace('-', "_");

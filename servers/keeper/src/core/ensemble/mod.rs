@@ -22,10 +22,6 @@ pub use situation::Situation;
 pub use survey::{Answer, ServerStatus, Survey};
 pub use verdict::{Obstacle, Verdict};
 
-// Released names.
-#[doc(hidden)]
-pub use self::{Bootstrap as Formation, ServerListError as NoServers, TargetMembers as Wanted};
-
 /// The settings of a server that belongs to an ensemble.
 ///
 /// The fields are frozen: released programs name all of them in literals.

@@ -50,13 +50,6 @@ impl Address {
     pub fn peer_address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
-
-    /// The released name of [`Self::peer_address`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_peers(&self) -> String {
-        self.peer_address()
-    }
 }
 
 /// Whether `host:port` stands for all interfaces. A server's own entry may, and then does not say where its

@@ -27,10 +27,6 @@ use crate::core::tree::Tree;
 use crate::core::txn::Change;
 use crate::wire::{ErrorCode, Id, Write};
 
-// Released names.
-#[doc(hidden)]
-pub use self::{PendingChanges as Pending, Rejection as Rejected};
-
 /// The caller of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {

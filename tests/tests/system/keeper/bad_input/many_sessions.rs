@@ -1,7 +1,7 @@
 //! Many sessions and many children.
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_keeper::jute::Decoder;
+use quorumkv_keeper::wire::jute::Decoder;
 use quorumkv_tests::keeperd::Keeperd;
 use quorumkv_zookeeper_wire::{
     Connection, Hello, Session, body, encode_hello, framed, op, open_acl, request,

@@ -1,8 +1,5 @@
 //! The `keeperd` program.
 
-#[doc(hidden)]
-pub mod process;
-
 use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
