@@ -7,7 +7,7 @@
 //! 1. A connection's task reads the packet, and hands it to the *owner*: the one task that holds the state
 //!    machine ([`core::Keeper`]), the replica and the storage.
 //! 2. A follower forwards it to the leader over a *forwarding link* ([`core::Forward`]).
-//! 3. The leader evaluates it against the tree and all uncommitted changes ([`core::prepare`]). The resulting
+//! 3. The leader evaluates it against the tree and all uncommitted changes (`core::prepare`). The resulting
 //!    transaction records the outcome, so applying it cannot fail.
 //! 4. `quorumkv-driver` hands the transaction to the replica, which commits it once a quorum has synced it.
 //! 5. Every server applies it to its [tree] and notifies its watchers. The server that received
@@ -37,11 +37,11 @@
 //! | [`server`] | sockets, tasks and clocks around the two |
 //! | `import` | reads the directories of Apache ZooKeeper |
 //! | `backup` | `keeperd backup` and `keeperd restore` |
-//! | [`config`] | flags, variables, TOML and `zoo.cfg` |
+//! | `config` | flags, variables, TOML and `zoo.cfg` |
 //! | [`program`] | the `keeperd` command |
 
 mod backup;
-pub mod config;
+mod config;
 pub mod core;
 #[cfg(test)]
 mod fuzz;

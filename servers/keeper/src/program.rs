@@ -12,8 +12,7 @@ use quorumkv_server::program::{Outcome, Service, serve};
 use quorumkv_server::settings::Profile;
 
 use crate::backup::{Backup, Restore};
-use crate::config::flags::Flags;
-use crate::config::{Config, PROFILE, Startup};
+use crate::config::{Flags, PROFILE, Startup};
 use crate::import::{self, Source};
 use crate::server::{self, Server};
 
@@ -23,35 +22,16 @@ const RESERVED_FILES: usize = 100;
 /// Runs the `keeperd` command.
 #[must_use]
 pub fn main() -> ExitCode {
-    quorumkv_server::main::<CommandLine>()
+    quorumkv_server::main::<Keeperd>()
 }
 
-/// The server alone, as a program.
-#[derive(Debug)]
-pub struct Keeperd;
+/// The server and its subcommands, as a program.
+struct Keeperd;
 
 impl Program for Keeperd {
     const PROFILE: Profile = PROFILE;
-    /// As in the releases in which only keeperd had TLS.
+    /// The manual promises this status for keeperd, although the other servers have 2.
     const UNUSABLE_FILE_STATUS: u8 = 1;
-    type Flags = Flags;
-    type Config = Config;
-
-    fn configure(matches: &ArgMatches) -> Result<Config, impl Display> {
-        Config::from_matches(matches)
-    }
-
-    fn run(config: Config) -> Outcome {
-        CommandLine::run(Startup { config, source: None, unmet: None })
-    }
-}
-
-/// [`Keeperd`] with the subcommands and the import, whose settings its released type cannot hold.
-struct CommandLine;
-
-impl Program for CommandLine {
-    const PROFILE: Profile = PROFILE;
-    const UNUSABLE_FILE_STATUS: u8 = Keeperd::UNUSABLE_FILE_STATUS;
     type Flags = Flags;
     type Config = Startup;
 
@@ -71,7 +51,7 @@ impl Program for CommandLine {
         }
     }
 
-    fn run(Startup { config: Config { mut server, warnings, .. }, source, unmet }: Startup) -> Outcome {
+    fn run(Startup { mut server, source, unmet, warnings, .. }: Startup) -> Outcome {
         if let Some(error) = unmet {
             return Err(fail(PROFILE.name, &error.to_string(), 1));
         }

@@ -7,7 +7,7 @@ use quorumkv_fuzzing::{Case, fuzz, peak_of, texts};
 use quorumkv_server::settings;
 
 use super::flags::Flags;
-use super::{Config, properties, zoo_cfg};
+use super::{Startup, properties, zoo_cfg};
 use crate::core::ensemble::Servers;
 
 const ALL: &str = r#"host = "0.0.0.0"
@@ -46,13 +46,13 @@ fn settings_file() {
 fn check(mut flags: Flags) {
     // Otherwise the host in the list of servers would be looked up.
     flags.common.host.get_or_insert_with(|| "127.0.0.1".to_owned());
-    let Ok(Config { server: config, .. }) = Config::from_flags(flags, Vec::new()) else { return };
+    let Ok(Startup { server: config, .. }) = Startup::from_flags(flags) else { return };
     let day = Duration::from_secs(86_400);
     assert!(!config.tick.is_zero() && config.tick <= day && config.container_check_interval <= day);
     let (least, most) = (config.min_session_timeout, config.max_session_timeout);
     assert!(least.zip(most).is_none_or(|(least, most)| least <= most));
     assert!((1..=1_000_000).contains(&config.limits.connections) && config.storage.snapshot_txns > 0);
-    assert!(config.secure.is_none_or(|secure| secure.port != config.port || config.port == 0));
+    assert!(config.secure_port != Some(config.port) || config.port == 0);
 }
 
 const SERVERS: &str = "server.1=a:2888:3888;2181\nserver.300=[::1]:1:2:observer;0.0.0.0:3\nversion=1f\n";

@@ -1,7 +1,7 @@
 //! The settings of keeperd, validated once at startup.
 
 mod demands;
-pub mod flags;
+mod flags;
 mod interface;
 mod pod;
 mod properties;
@@ -15,42 +15,40 @@ use std::time::Duration;
 use clap::{ArgMatches, FromArgMatches};
 use quorumkv_scaling::{Pod, PodNameError};
 use quorumkv_secure::{Mode, Security};
-use quorumkv_server::logging::LogFormat;
 use quorumkv_server::settings::{Common, Profile, SecurityFlags, SettingError, Time, in_range, layered};
 use thiserror::Error;
 
 use crate::core::ensemble::{self, ServerListError, Servers};
-use crate::server::{self, Limits, TlsConfig, UnknownWord, Whitelist};
+use crate::import::Source;
+use crate::server::{self, Limits, UnknownWord, Whitelist};
 use crate::storage;
-use flags::Flags;
-pub(crate) use takeover::Startup;
+pub(crate) use flags::Flags;
 
 /// The name of the program, and its defaults.
-pub const PROFILE: Profile = Profile {
+pub(crate) const PROFILE: Profile = Profile {
     name: "keeperd",
     port: 2181,
     max_connections: 50_000,
     insecure_reason: "keeperd accepts unauthenticated, unencrypted connections",
 };
 
-/// The validated settings of keeperd.
-///
-/// The fields are frozen: released programs name all of them in literals.
-#[derive(Clone, Debug)]
-pub struct Config {
+/// The validated settings of the `keeperd` command.
+#[derive(Debug)]
+pub(crate) struct Startup {
     /// The settings of the server.
-    pub server: server::Config,
+    pub(crate) server: server::Config,
     /// The settings common to all servers.
-    pub common: Common,
-    /// The log filter, as in `common`.
-    pub log: String,
-    /// The log format, as in `common`.
-    pub log_format: LogFormat,
+    pub(crate) common: Common,
+    /// ZooKeeper's directories, if the server takes their place.
+    pub(crate) source: Option<Source>,
+    /// A setting of ZooKeeper that keeperd cannot honour. It is no mistake of usage, so it ends the start as
+    /// refused data does.
+    pub(crate) unmet: Option<ConfigError>,
     /// Warnings about settings that have no effect, to be logged at startup.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
-impl AsRef<Common> for Config {
+impl AsRef<Common> for Startup {
     fn as_ref(&self) -> &Common {
         &self.common
     }
@@ -58,7 +56,7 @@ impl AsRef<Common> for Config {
 
 /// An invalid configuration.
 #[derive(Debug, Error)]
-pub enum ConfigError {
+pub(crate) enum ConfigError {
     /// A common setting is invalid.
     #[error(transparent)]
     Setting(#[from] SettingError),
@@ -130,7 +128,7 @@ pub enum ConfigError {
     FourLetterWords(#[from] UnknownWord),
 }
 
-impl Config {
+impl Startup {
     /// Reads the settings, in order of precedence: flags, variables, the `--config` file, and ZooKeeper's own
     /// files and variables.
     ///
@@ -139,16 +137,11 @@ impl Config {
     ///
     /// # Panics
     /// The matches are not those of [`Flags`].
-    pub fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
-        Self::from_sources(matches, zookeeper::environment(), false).map(|startup| startup.config)
+    pub(crate) fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
+        Self::from_sources(matches, zookeeper::environment())
     }
 
-    /// Only a caller that `imports` may start on ZooKeeper's directory. Any other would serve an empty tree.
-    fn from_sources(
-        matches: &ArgMatches,
-        environment: zookeeper::Environment,
-        imports: bool,
-    ) -> Result<Startup, ConfigError> {
+    fn from_sources(matches: &ArgMatches, environment: zookeeper::Environment) -> Result<Self, ConfigError> {
         let given = Flags::from_arg_matches(matches).expect("optional flags of this command");
         let (mut flags, file) = match layered(matches) {
             Ok(flags) => (flags, None),
@@ -165,23 +158,20 @@ impl Config {
         }
         let ensemble = ensemble_config(&flags)?;
         warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
-        let mut config = Self::from_flags(flags, warnings)?;
-        config.server.is_tls_only = is_tls_only;
-        let source = if imports { takeover.apply(&mut config.server, &mut config.warnings) } else { None };
-        config.server.pod = pod.map(|name| Pod::new(name, config.server.data_dir.clone()));
-        match unmet {
-            Some(error) if !imports => Err(error),
-            unmet => Ok(Startup { config, source, unmet }),
-        }
+        let Self { mut server, common, .. } = Self::from_flags(flags)?;
+        server.is_tls_only = is_tls_only;
+        let source = takeover.apply(&mut server, &mut warnings);
+        server.pod = pod.map(|name| Pod::new(name, server.data_dir.clone()));
+        Ok(Self { server, common, source, unmet, warnings })
     }
 
-    fn from_flags(mut flags: Flags, warnings: Vec<String>) -> Result<Self, ConfigError> {
+    fn from_flags(mut flags: Flags) -> Result<Self, ConfigError> {
         let ensemble = ensemble_config(&flags)?;
         let listed = ensemble.as_ref().and_then(|ensemble| ensemble.servers.0[&ensemble.server].client_port);
         flags.common.port = flags.common.port.or(listed);
         let common = PROFILE.check(&flags.common)?;
-        let (log, log_format) = (common.log.clone(), common.log_format);
-        Ok(Self { server: server_config(flags, &common, ensemble)?, common, log, log_format, warnings })
+        let server = server_config(flags, &common, ensemble)?;
+        Ok(Self { server, common, source: None, unmet: None, warnings: Vec::new() })
     }
 }
 
@@ -191,14 +181,20 @@ fn server_config(
     ensemble: Option<ensemble::Config>,
 ) -> Result<server::Config, ConfigError> {
     let &Common { host, port, insecure, admin_port, max_connections, .. } = common;
-    let secure = secure(flags.secure_port, &common.security)?;
+    let secure_port = flags.secure_port;
+    if secure_port.is_some() && common.security.settings().cert.is_none() {
+        return Err(ConfigError::Tls {
+            given: "secure-port",
+            missing: "tls-cert and --tls-key, or --secure",
+        });
+    }
     if ensemble.as_ref().is_some_and(|ensemble| ensemble.servers.0.len() > 1) {
         check_peers(&common.security)?;
     }
-    if port != 0 && secure.as_ref().is_some_and(|secure| secure.port == port) {
+    if port != 0 && secure_port == Some(port) {
         return Err(ConfigError::SamePort(port));
     }
-    let ports = [Some(port), secure.as_ref().map(|secure| secure.port)];
+    let ports = [Some(port), secure_port];
     if let Some(taken) = admin_port.filter(|&port| port != 0 && ports.contains(&Some(port))) {
         return Err(ConfigError::AdminPort(taken));
     }
@@ -224,7 +220,7 @@ fn server_config(
         insecure,
         quorum_listen_on_all_ips: flags.quorum_listen_on_all_ips == Some(true),
         port,
-        secure,
+        secure_port,
         admin_port,
         admin_host: flags.common.admin_host.is_some().then_some(common.admin_host),
         security: common.security.clone(),
@@ -300,14 +296,6 @@ fn check_peers(security: &Security) -> Result<(), ConfigError> {
         }
         _ => Ok(()),
     }
-}
-
-fn secure(port: Option<u16>, security: &Security) -> Result<Option<TlsConfig>, ConfigError> {
-    let Some(port) = port else { return Ok(None) };
-    let settings = security.settings().clone();
-    let missing = ConfigError::Tls { given: "secure-port", missing: "tls-cert and --tls-key, or --secure" };
-    let (certificate, key) = settings.cert.zip(settings.key).ok_or(missing)?;
-    Ok(Some(TlsConfig { port, certificate, key, client_ca: settings.client_ca }))
 }
 
 /// Checks that the hash is 20 bytes in Base64.

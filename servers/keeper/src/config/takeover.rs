@@ -1,38 +1,12 @@
-//! The settings for starting on ZooKeeper's directories. The released [`Config`] has no fields for them.
+//! The settings for starting on ZooKeeper's directories.
 
 use std::path::{Path, PathBuf};
 
-use clap::ArgMatches;
-use quorumkv_server::settings::Common;
-
+use super::ConfigError;
 use super::properties::Properties;
 use super::zoo_cfg::{self, Value};
-use super::{Config, ConfigError, zookeeper};
 use crate::import::{self, Checks, Source};
 use crate::server;
-
-/// The settings of the `keeperd` command.
-#[derive(Debug)]
-pub(crate) struct Startup {
-    pub(crate) config: Config,
-    /// ZooKeeper's directories, if the server takes their place.
-    pub(crate) source: Option<Source>,
-    /// A setting of ZooKeeper that keeperd cannot honour. It is no mistake of usage, so it ends the start as refused
-    /// data does.
-    pub(crate) unmet: Option<ConfigError>,
-}
-
-impl Startup {
-    pub(crate) fn from_matches(matches: &ArgMatches) -> Result<Self, ConfigError> {
-        Config::from_sources(matches, zookeeper::environment(), true)
-    }
-}
-
-impl AsRef<Common> for Startup {
-    fn as_ref(&self) -> &Common {
-        &self.config.common
-    }
-}
 
 /// What ZooKeeper's settings say about its data.
 pub(super) struct Takeover {

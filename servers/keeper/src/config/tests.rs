@@ -4,12 +4,12 @@ use std::time::Duration;
 use quorumkv_server::logging::LogFormat;
 
 use super::flags::Flags;
-use super::{Config, ConfigError, PROFILE};
-use crate::server::{TlsConfig, Whitelist};
+use super::{ConfigError, PROFILE, Startup};
+use crate::server::Whitelist;
 
-fn parse(arguments: &[&str]) -> Result<Config, ConfigError> {
+fn parse(arguments: &[&str]) -> Result<Startup, ConfigError> {
     let matches = PROFILE.command::<Flags>().try_get_matches_from([&["keeperd"], arguments].concat());
-    Config::from_matches(&matches.expect("flags that clap accepts"))
+    Startup::from_matches(&matches.expect("flags that clap accepts"))
 }
 
 fn error(arguments: &[&str]) -> String {
@@ -26,7 +26,7 @@ fn a_secure_port_without_tls_or_secure_leaves_the_other_ports_plain() {
     let modes = |line: &str| {
         let arguments: Vec<_> = ["--data-dir", "d"].into_iter().chain(line.split(' ')).collect();
         let server = parse(&arguments).expect("settings").server;
-        format!("{} {} {}", server.security.tls(), server.security.login(), server.secure.is_some())
+        format!("{} {} {}", server.security.tls(), server.security.login(), server.secure_port.is_some())
     };
     assert_eq!(modes("--secure-port 1 --tls-cert c --tls-key k --tls-client-ca a"), "off off true");
     assert_eq!(modes("--secure-port 1 --tls-cert c --tls-key k --tls allow"), "allow off true");
@@ -58,7 +58,7 @@ fn the_defaults_match_the_help_and_zookeeper() {
     assert_eq!(server.data_dir, std::env::current_dir().expect("a directory").join("d"));
     assert_eq!(server.tick, Duration::from_secs(2));
     assert_eq!((server.min_session_timeout, server.max_session_timeout), (None, None));
-    assert_eq!((server.super_digest, server.secure), (None, None));
+    assert_eq!((server.super_digest, server.secure_port), (None, None));
     assert_eq!(server.four_letter_words, Whitelist::default());
     assert_eq!((server.max_client_connections, server.limits.connections), (60, 50_000));
     assert_eq!((server.storage.snapshot_txns, server.storage.snapshot_bytes), (100_000, 64 << 20));
@@ -76,13 +76,10 @@ fn flags_configure_the_server() {
         parse(&[&arguments[..], &["--data-dir", "d", "--super-digest", digest]].concat()).expect("settings");
     let server = config.server;
     assert_eq!((server.host.to_string().as_str(), server.port), ("0.0.0.0", 0));
-    let secure = TlsConfig {
-        port: 2281,
-        certificate: "c.pem".into(),
-        key: "k.pem".into(),
-        client_ca: Some("a.pem".into()),
-    };
-    assert_eq!(server.secure, Some(secure));
+    assert_eq!(server.secure_port, Some(2281));
+    let files = server.security.settings();
+    let expected = ["c.pem", "k.pem", "a.pem"].map(|name| Some(name.into()));
+    assert_eq!([&files.cert, &files.key, &files.client_ca], expected.each_ref());
     assert_eq!(server.tick, Duration::from_millis(500));
     assert_eq!(server.min_session_timeout, Some(Duration::from_secs(1)));
     assert_eq!(server.max_session_timeout, Some(Duration::from_secs(60)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::FromArgMatches;
 use tempfile::TempDir;
 
-use super::Config;
+use super::Startup;
 use super::flags::Flags;
 use crate::import::{Checks, Source};
 use crate::server::Limits;
@@ -14,11 +14,11 @@ use crate::storage::{Directory, Options};
 
 const SERVERS: &str = "server.1=a:2888:3888;2181\nserver.2=b:2888:3888;2182\nserver.3=c:2888:3888;2183\n";
 
-fn parse(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Config, String> {
+fn parse(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Startup, String> {
     let matches = super::PROFILE.command::<Flags>().try_get_matches_from([&["keeperd"], arguments].concat());
     let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Config::from_sources(&matches.expect("valid flags"), environment.collect(), true)
-        .and_then(|startup| startup.unmet.map_or(Ok(startup.config), Err))
+    Startup::from_sources(&matches.expect("valid flags"), environment.collect())
+        .and_then(|mut startup| startup.unmet.take().map_or(Ok(startup), Err))
         .map_err(|error| error.to_string())
 }
 
@@ -40,7 +40,7 @@ fn a_zoo_cfg_and_myid_configure_a_server_and_ignored_keys_are_named() {
         data.path().display()
     );
     let file = write(&folder, "zoo.cfg", &text);
-    let Config { server, warnings, .. } = parse(&["--config", &file], &[]).expect("settings");
+    let Startup { server, warnings, .. } = parse(&["--config", &file], &[]).expect("settings");
     assert_eq!((server.tick, server.min_session_timeout), (Duration::from_millis(500), None));
     assert_eq!((server.port, server.max_client_connections, server.limits.max_packet), (2182, 0, 4 << 20));
     assert_eq!(Ok(server.four_letter_words), "ruok,srvr".parse());
@@ -53,7 +53,7 @@ fn a_zoo_cfg_and_myid_configure_a_server_and_ignored_keys_are_named() {
     Directory::open(data.path(), Options::default(), 2, false).expect("myid is not a foreign file");
 
     let in_folder = [("ZOO_CONF_DIR", folder.path().to_str().expect("text")), ("ZOO_TICK_TIME", "9")];
-    let Config { server, warnings, .. } = parse(&["--insecure", "--id", "3"], &in_folder).expect("settings");
+    let Startup { server, warnings, .. } = parse(&["--insecure", "--id", "3"], &in_folder).expect("settings");
     assert_eq!((server.port, server.tick), (2183, Duration::from_millis(500)));
     assert!(server.host.is_unspecified() && warnings.concat().contains("ZOO_TICK_TIME"), "{warnings:?}");
 }
@@ -69,7 +69,7 @@ fn image_variables_apply_unless_flags_override_them() {
         ("ZOO_CFG_EXTRA", "maxSessionTimeout=9000 metricsProvider.httpPort=7000"),
         ("JVMFLAGS", "-Xmx1g -Djute.maxbuffer=50000000 -Dzookeeper.snapCount=7"),
     ];
-    let Config { server, warnings, .. } = parse(&["--tick-time", "1s"], &variables).expect("settings");
+    let Startup { server, warnings, .. } = parse(&["--tick-time", "1s"], &variables).expect("settings");
     assert_eq!((server.port, server.admin_port, server.storage.snapshot_txns), (2183, Some(7000), 7));
     assert_eq!(
         (server.tick, server.max_session_timeout),
@@ -144,7 +144,9 @@ fn the_client_address_matches_zookeepers_choice() {
         with(portless, "secureClientPort=2281", &tls).expect_err("it is open").contains("ssl.clientAuth")
     );
     let is_tls_only = |list, extra: &str| {
-        with(list, &format!("ssl.clientAuth=want {extra}"), &tls).expect("settings").is_tls_only
+        let server = with(list, &format!("ssl.clientAuth=want {extra}"), &tls).expect("settings");
+        assert!(server.host.is_unspecified(), "{extra}");
+        server.is_tls_only
     };
     assert!(is_tls_only(portless, "secureClientPort=2281"));
     assert!(!is_tls_only(portless, "secureClientPort=2281 clientPort=2181"));
@@ -235,7 +237,7 @@ fn a_file_without_a_tick_has_that_of_zookeeper() {
 }
 
 #[test]
-fn only_a_command_that_imports_starts_in_zookeepers_directory() {
+fn the_server_has_a_folder_of_its_own_in_zookeepers_directory() {
     let folder = tempfile::tempdir().expect("a directory");
     let [data, logs, other] = ["data", "logs", "other"].map(|name| folder.path().join(name));
     for directory in [&data, &logs] {
@@ -243,12 +245,10 @@ fn only_a_command_that_imports_starts_in_zookeepers_directory() {
     }
     let text = format!("dataDir={}\ndataLogDir={}\ndigest.enabled=false", data.display(), logs.display());
     let file = write(&folder, "zoo.cfg", &text);
-    let matches = super::PROFILE.command::<Flags>().get_matches_from(["keeperd", "--config", &file]);
-    let startup = |imports| Config::from_sources(&matches, [].into(), imports).expect("valid");
-    assert_eq!(startup(false).config.server.data_dir, data);
-    assert_eq!(startup(true).config.server.data_dir, data.join("keeperd"));
+    let startup = parse(&["--config", &file], &[]).expect("valid");
+    assert_eq!(startup.server.data_dir, data.join("keeperd"));
     let checks = Checks { compares_digest: false, requires_log: true, has_other_voters: false };
-    assert_eq!(startup(true).source, Some(Source { data_dir: data, log_dir: logs, checks }));
+    assert_eq!(startup.source, Some(Source { data_dir: data, log_dir: logs, checks }));
     let elsewhere =
         parse(&["--config", &file, "--data-dir", &other.display().to_string()], &[]).expect("valid");
     assert_eq!(elsewhere.server.data_dir, other);

@@ -1,10 +1,9 @@
 //! The requests that belong in the audit log: refusals, backups, and changes of ACLs and members.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 
+use super::Notice;
 use super::connection::{Connection, Item, LeaderOp, QueuedRequest};
-use super::{Keeper, Notice};
 use crate::wire::{
     ErrorCode, OpResult, Reconfig, Reply, Request, RequestedAcl, SetAcl, Write, op, permission,
 };
@@ -18,6 +17,8 @@ pub struct AuditedRequest {
     pub user: Option<String>,
     /// ZooKeeper's name of the operation.
     pub operation: &'static str,
+    /// What it changes, if that is an ACL or the members: the words after the operation, with a leading space.
+    pub detail: Option<String>,
     /// What became of it.
     pub outcome: AuditOutcome,
 }
@@ -35,33 +36,6 @@ pub enum AuditOutcome {
     Failed,
     /// The connection ended before the reply, so the change may or may not be made.
     Unknown,
-}
-
-/// For each [`Notice::Audited`], in their order, what its request changes. [`AuditedRequest`] is frozen, so these
-/// travel beside the notices. `None` if nobody takes them.
-#[derive(Debug, Default)]
-pub(super) struct Details(Option<VecDeque<String>>);
-
-impl Details {
-    /// Returns the notice, which has to be reported.
-    pub(super) fn attach(&mut self, notice: Notice, detail: Option<String>) -> Notice {
-        if let Some(details) = &mut self.0 {
-            details.push_back(detail.unwrap_or_default());
-        }
-        notice
-    }
-}
-
-impl Keeper {
-    /// The caller takes one [detail](Self::next_audit_detail) for each [`Notice::Audited`].
-    pub(crate) fn with_audit_details(self) -> Self {
-        Self { audit_details: Details(Some(VecDeque::new())), ..self }
-    }
-
-    /// The words that follow the name of the operation, with a leading space. Only changes have any.
-    pub(crate) fn next_audit_detail(&mut self) -> String {
-        self.audit_details.0.as_mut().and_then(VecDeque::pop_front).unwrap_or_default()
-    }
 }
 
 impl QueuedRequest {
@@ -108,7 +82,12 @@ fn describe(RequestedAcl { permissions, scheme, id }: &RequestedAcl) -> String {
 
 impl Connection {
     /// The notice for a reply, if it is audited.
-    pub(super) fn audit(&self, op: i32, result: &Result<Reply, ErrorCode>) -> Option<Notice> {
+    pub(super) fn audit(
+        &self,
+        op: i32,
+        detail: Option<String>,
+        result: &Result<Reply, ErrorCode>,
+    ) -> Option<Notice> {
         let is_refusal = |it: &OpResult| *it == OpResult::Error(ErrorCode::NoAuth.number());
         let outcome = match result {
             Err(ErrorCode::LoginRequired) => AuditOutcome::NoLogin,
@@ -118,21 +97,19 @@ impl Connection {
             Ok(_) => AuditOutcome::Changed,
             Err(_) => AuditOutcome::Failed,
         };
-        Some(self.notice(op, outcome))
+        Some(self.notice(op, detail, outcome))
     }
 
     /// The notices for changes that will get no reply. Otherwise a client could hide a change by
     /// disconnecting.
-    pub(super) fn audit_unanswered(&self, details: &mut Details) -> impl Iterator<Item = Notice> {
+    pub(super) fn audit_unanswered(&self) -> impl Iterator<Item = Notice> {
         let changes = self.queue.iter().filter(|queued| is_change(queued.meta.op));
-        changes.map(|queued| {
-            details.attach(self.notice(queued.meta.op, AuditOutcome::Unknown), queued.audit_detail())
-        })
+        changes.map(|queued| self.notice(queued.meta.op, queued.audit_detail(), AuditOutcome::Unknown))
     }
 
-    pub(super) fn notice(&self, op: i32, outcome: AuditOutcome) -> Notice {
+    pub(super) fn notice(&self, op: i32, detail: Option<String>, outcome: AuditOutcome) -> Notice {
         let (address, user) = (self.address, self.login.user.clone());
-        Notice::Audited(AuditedRequest { address, user, operation: name(op), outcome })
+        Notice::Audited(AuditedRequest { address, user, operation: name(op), detail, outcome })
     }
 }
 

@@ -62,8 +62,7 @@ impl Keeper {
             _ => Export::new(&self.state.tree),
         };
         if offset == 0 && self.settings.is_audited {
-            let notice = connection.notice(op::BACKUP, AuditOutcome::Changed);
-            self.notices.push(self.audit_details.attach(notice, None));
+            self.notices.push(connection.notice(op::BACKUP, None, AuditOutcome::Changed));
         }
         let part = export.next_part(PART_BYTES);
         if !part.is_empty() {

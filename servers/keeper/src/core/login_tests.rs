@@ -244,7 +244,6 @@ fn without_logins_sasl_and_its_acls_are_refused() {
 #[test]
 fn changes_are_audited_even_if_the_client_leaves_before_the_reply() {
     let mut harness = Harness::with_logins(true);
-    harness.keeper = harness.keeper.with_audit_details();
     let client = harness.identified(1, OWNER);
     let set_acl = |it: &mut Encoder<'_>| _ = acl(it.string("/"), 31, "auth", "").int(-1);
     assert_eq!(harness.error_of(client, op::SET_ACL, set_acl), 0);
@@ -258,6 +257,10 @@ fn changes_are_audited_even_if_the_client_leaves_before_the_reply() {
         ("setACL", AuditOutcome::Unknown),
     ];
     assert_eq!(harness.audited(), expected);
-    let details = expected.map(|_| harness.keeper.next_audit_detail());
+    let detail = |notice: &Notice| match notice {
+        Notice::Audited(request) => request.detail.clone(),
+        _ => None,
+    };
+    let details: Vec<_> = harness.notices.iter().filter_map(detail).collect();
     assert_eq!(details, [" / to auth::cdrwa", " remove 2", " / to digest:bob:rw"]);
 }

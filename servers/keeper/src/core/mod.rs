@@ -10,7 +10,7 @@
 
 pub mod acl;
 pub mod ensemble;
-pub mod prepare;
+mod prepare;
 pub mod state;
 pub mod tree;
 pub mod txn;
@@ -129,7 +129,6 @@ pub struct Keeper {
     to_sync: Vec<u64>,
     closes: Vec<ConnectionId>,
     notices: Vec<Notice>,
-    audit_details: audit::Details,
     backups: backup::Backups,
     latency: Latency,
     metrics: Metrics,
@@ -176,7 +175,6 @@ impl Keeper {
             to_sync: Vec::new(),
             closes: Vec::new(),
             notices: Vec::new(),
-            audit_details: audit::Details::default(),
             backups: backup::Backups::default(),
             latency: Latency::default(),
             metrics: Metrics::default(),
@@ -307,7 +305,7 @@ impl Keeper {
     fn remove_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.remove(&id) else { return };
         if self.settings.is_audited {
-            self.notices.extend(connection.audit_unanswered(&mut self.audit_details));
+            self.notices.extend(connection.audit_unanswered());
         }
         self.detach(id, connection.phase);
         self.watches.remove_watcher(id);
@@ -340,7 +338,7 @@ impl Keeper {
         }
         if let Some(connection) = self.connections.get_mut(&id) {
             if self.settings.is_audited {
-                self.notices.extend(connection.audit_unanswered(&mut self.audit_details));
+                self.notices.extend(connection.audit_unanswered());
             }
             connection.queue.clear();
         }

@@ -207,10 +207,8 @@ impl Keeper {
             let latency_ms = connection.record_reply(&meta, zxid, self.now);
             self.latency.add(latency_ms);
             self.metrics.record_reply(meta.op, latency_ms, result.as_ref().err().copied());
-            if self.settings.is_audited
-                && let Some(notice) = connection.audit(meta.op, &result)
-            {
-                self.notices.push(self.audit_details.attach(notice, detail));
+            if self.settings.is_audited {
+                self.notices.extend(connection.audit(meta.op, detail, &result));
             }
             if is_last && matches!(result, Err(ErrorCode::Unimplemented)) {
                 // Unlike the other last replies, this one leaves the client relying on its session.

@@ -6,8 +6,6 @@ use quorumkv_protocol::NodeId;
 use super::forwarding::SELF;
 
 /// The settings of a keeper.
-///
-/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent switches")]
 pub struct Settings {

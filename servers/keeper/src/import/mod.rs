@@ -108,7 +108,7 @@ fn warn_of_unusable_acls(tree: &Tree, server: &Config) {
     let is_usable = |scheme: &str| match scheme {
         "world" | "digest" | "ip" => true,
         "sasl" => server.security.login() != Mode::Off,
-        "x509" => server.secure.is_some() || server.security.tls() != Mode::Off,
+        "x509" => server.secure_port.is_some() || server.security.tls() != Mode::Off,
         _ => false,
     };
     let schemes: BTreeSet<_> =

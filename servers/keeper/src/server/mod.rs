@@ -43,6 +43,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorumkv_scaling::Pod;
+use quorumkv_secure::FileError;
 use quorumkv_server::listener::ListenError;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -54,7 +55,6 @@ use crate::storage;
 
 pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
-pub use self::tls::{TlsConfig, TlsError};
 
 /// An event from other servers, for the replica.
 type PeerEvent = quorumkv_links::PeerEvent<crate::core::txn::LoggedTxn>;
@@ -75,7 +75,7 @@ pub enum StartError {
     },
     /// The certificates cannot be used.
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(#[from] FileError),
     /// The server's settings or data conflict with the ensemble.
     #[error("{0}")]
     Ensemble(String),

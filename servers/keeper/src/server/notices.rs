@@ -20,7 +20,7 @@ impl Notices {
         Self { security, ..Self::default() }
     }
 
-    pub(super) fn log(&mut self, notice: Notice, audit_detail: impl FnOnce() -> String) {
+    pub(super) fn log(&mut self, notice: Notice) {
         let limit = match notice {
             Notice::SessionOpened { session, timeout_ms, address } => {
                 tracing::debug!(session = format_args!("{session:#x}"), timeout_ms, %address, "session opened");
@@ -39,7 +39,7 @@ impl Notices {
             }
             Notice::SaslToken { .. } => return,
             Notice::Audited(ref request) => {
-                self.audit(request, &audit_detail());
+                self.audit(request);
                 if request.outcome != AuditOutcome::NoLogin {
                     return;
                 }
@@ -80,7 +80,8 @@ impl Notices {
         }
     }
 
-    fn audit(&self, AuditedRequest { address, user, operation, outcome }: &AuditedRequest, detail: &str) {
+    fn audit(&self, AuditedRequest { address, user, operation, detail, outcome }: &AuditedRequest) {
+        let detail = detail.as_deref().unwrap_or_default();
         let (event, remark) = match outcome {
             AuditOutcome::NoLogin => (Event::Refusal, " without a login"),
             AuditOutcome::NotPermitted => (Event::Refusal, ""),

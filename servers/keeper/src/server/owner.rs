@@ -130,7 +130,7 @@ impl Owner {
         let mut clock = Clock::new();
         let logged = state.tree.last_zxid();
         let settings = Settings { node: host.peers.me, ..settings };
-        let keeper = Keeper::new(state, settings, clock.now()).with_audit_details();
+        let keeper = Keeper::new(state, settings, clock.now());
         let (connections, stalled) = (HashMap::new(), BTreeSet::new());
         let (turn, notices) = (ConnectionId(0), Notices::new(security));
         Self {

@@ -171,20 +171,20 @@ impl Ports {
         tasks: &Tasks,
         stopping: &CancellationToken,
     ) -> Result<Self, StartError> {
-        let handshakes = Arc::new(Handshakes::new(&config.security, config.secure.as_ref())?);
+        if config.secure_port.is_some() {
+            config.security.load()?;
+        }
+        let handshakes = Arc::new(Handshakes::new(config.security.clone()));
         let plain_host = if config.is_tls_only { std::net::Ipv4Addr::LOCALHOST.into() } else { config.host };
         let listener = Listener::bind(plain_host, config.port)?;
-        let secure =
-            config.secure.as_ref().map(|secure| Listener::bind(config.host, secure.port)).transpose()?;
+        let secure = config.secure_port.map(|port| Listener::bind(config.host, port)).transpose()?;
         let admin_host = config.admin_host.unwrap_or(config.host);
         let admin_listener = config.admin_port.map(|port| Listener::bind(admin_host, port)).transpose()?;
         let address = listener.address();
         let [secure_address, admin_address] =
             [&secure, &admin_listener].map(|it| it.as_ref().map(Listener::address));
         (config.port, config.admin_port) = (address.port(), admin_address.map(|it| it.port()));
-        if let Some((secure, bound)) = config.secure.as_mut().zip(secure_address) {
-            secure.port = bound.port();
-        }
+        config.secure_port = secure_address.map(|it| it.port());
         if let Some(listener) = admin_listener {
             tracing::info!(address = %listener.address(), "listening for health and metrics");
             let routes = routes("keeperd", admin.clone(), &config.security);

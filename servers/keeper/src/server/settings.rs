@@ -7,15 +7,13 @@ use std::time::Duration;
 use quorumkv_scaling::Pod;
 use quorumkv_secure::{Mode, Security};
 
-use super::{TlsConfig, Whitelist};
+use super::Whitelist;
 use crate::core::Settings;
 use crate::core::ensemble;
 use crate::storage;
 use crate::wire::MAX_PACKET;
 
 /// The settings of a server. [`Config::new`] has the defaults.
-///
-/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The address to listen on. Default 127.0.0.1.
@@ -29,8 +27,8 @@ pub struct Config {
     pub port: u16,
     /// Whether `port` is opened on loopback only, so that other machines have to use TLS. Default no.
     pub is_tls_only: bool,
-    /// A further port that takes only TLS, and its files. Default none.
-    pub secure: Option<TlsConfig>,
+    /// A further port that takes only TLS, with the files of `security`; 0 for any free port. Default none.
+    pub secure_port: Option<u16>,
     /// The port for health and metrics over HTTP; 0 for any free port. Default none.
     pub admin_port: Option<u16>,
     /// The address of that port. Default `host`.
@@ -70,8 +68,6 @@ pub struct Config {
 }
 
 /// Limits that protect a server from its clients.
-///
-/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The maximum number of connections in total. Default 50,000.
@@ -124,7 +120,7 @@ impl Config {
             quorum_listen_on_all_ips: false,
             port: 2181,
             is_tls_only: false,
-            secure: None,
+            secure_port: None,
             admin_port: None,
             admin_host: None,
             data_dir: data_dir.into(),
@@ -161,7 +157,7 @@ impl Config {
             min_session_ms: self.min_session_timeout.map_or(defaults.min_session_ms, ms),
             max_session_ms: self.max_session_timeout.map_or(defaults.max_session_ms, ms),
             super_digest: self.super_digest.clone(),
-            x509_enabled: self.secure.is_some() || self.security.tls() != Mode::Off,
+            x509_enabled: self.secure_port.is_some() || self.security.tls() != Mode::Off,
             sasl_enabled: self.security.login() != Mode::Off,
             is_login_required: self.security.login() == Mode::Require,
             is_audited: self.security.login() != Mode::Off || self.security.settings().audit_log.is_some(),

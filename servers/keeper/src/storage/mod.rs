@@ -60,8 +60,6 @@ use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
 
 /// Settings of snapshots and log.
-///
-/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Take a snapshot after this many transactions. Default 100,000.

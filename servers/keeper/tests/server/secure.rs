@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use md5::{Digest, Md5};
-use quorumkv_keeper::server::{Config, Limits, Server, TlsConfig};
+use quorumkv_keeper::server::{Config, Limits, Server};
 use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::op;
 use quorumkv_secure::{ClientTls, Mode, Security, Settings, Stream, Trust, alpn, certs};
@@ -196,12 +196,7 @@ async fn only_admins_bypass_acls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_logins_the_administrators_certificate_is_only_an_identity() {
-    let secure_port = |config: Config| {
-        let Settings { cert, key, client_ca, .. } = config.security.settings().clone();
-        let (certificate, key) = cert.zip(key).expect("files");
-        Config { secure: Some(TlsConfig { port: 0, certificate, key, client_ca }), ..config }
-    };
-    let secured = Secured::start(Mode::Off, secure_port).await;
+    let secured = Secured::start(Mode::Off, |config| Config { secure_port: Some(0), ..config }).await;
     let connect = async |folder: &Path| {
         let stream =
             TcpStream::connect(secured.server.secure_address().expect("a port")).await.expect("connected");

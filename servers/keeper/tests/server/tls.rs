@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorumkv_keeper::config::flags::Flags;
-use quorumkv_keeper::server::{Config, Server, TlsConfig};
+use quorumkv_keeper::server::{Config, Server};
 use quorumkv_keeper::wire::jute::{Decoder, Encoder};
 use quorumkv_keeper::wire::op;
+use quorumkv_secure::{Security, Settings};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -52,23 +52,24 @@ impl Authority {
 
 /// A server that requires client certificates from `clients`, if given.
 async fn serve(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> Server {
-    start(Config { secure: Some(secure(dir, servers, clients)), ..config(dir) }).await
+    start(secure(dir, servers, clients)).await
 }
 
-/// Writes the files for a port with TLS.
-fn secure(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> TlsConfig {
+/// Writes the files for a port with TLS, and returns the settings of a server that has one.
+fn secure(dir: &Path, servers: &Authority, clients: Option<&Authority>) -> Config {
     let (certificate, key) = servers.issue(&["localhost"], None, "localhost");
     let write = |name: &str, content: String| {
         let path = dir.join(name);
         std::fs::write(&path, content).expect("written");
         path
     };
-    TlsConfig {
-        port: 0,
-        certificate: write("cert.pem", certificate.pem()),
-        key: write("key.pem", key.serialize_pem()),
+    let settings = Settings {
+        cert: Some(write("cert.pem", certificate.pem())),
+        key: Some(write("key.pem", key.serialize_pem())),
         client_ca: clients.map(|authority| write("ca.pem", authority.0.pem())),
-    }
+        ..Settings::default()
+    };
+    Config { secure_port: Some(0), security: Security::new(settings), ..config(dir) }
 }
 
 async fn connect(
@@ -163,13 +164,9 @@ async fn unusable_files_are_reported() {
     std::fs::write(path("other.pem"), KeyPair::generate().expect("a key").serialize_pem()).expect("written");
     std::fs::write(path("empty.pem"), "").expect("written");
     let refused = async |certificate: &str, key: &str, client_ca: Option<&str>| {
-        let secure = TlsConfig {
-            port: 0,
-            certificate: path(certificate),
-            key: path(key),
-            client_ca: client_ca.map(path),
-        };
-        let config = Config { secure: Some(secure), ..config(dir.path()) };
+        let (cert, key, client_ca) = (Some(path(certificate)), Some(path(key)), client_ca.map(path));
+        let security = Security::new(Settings { cert, key, client_ca, ..Settings::default() });
+        let config = Config { secure_port: Some(0), security, ..config(dir.path()) };
         Server::start(config).await.expect_err("refused").to_string()
     };
     assert!(refused("none.pem", "key.pem", None).await.contains("none.pem"));
@@ -181,26 +178,11 @@ async fn unusable_files_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_zoo_cfg_without_a_plain_port_opens_that_on_loopback_only() {
-    for (plain, expected) in [("", "127.0.0.1"), ("clientPort=2181", "0.0.0.0")] {
+async fn a_server_for_tls_only_opens_its_plain_port_on_loopback() {
+    for (is_tls_only, expected) in [(true, "127.0.0.1"), (false, "0.0.0.0")] {
         let dir = tempfile::tempdir().expect("a directory");
-        let (secure, file) =
-            (secure(dir.path(), &Authority::new("servers"), None), dir.path().join("zoo.cfg"));
-        let text = format!(
-            "dataDir={}/data\nsecureClientPort=2281\nssl.clientAuth=none\n{plain}",
-            dir.path().display()
-        );
-        std::fs::write(&file, text).expect("written");
-        let flags = [("config", &file), ("tls-cert", &secure.certificate), ("tls-key", &secure.key)];
-        let flags = flags.map(|(flag, path)| format!("--{flag}={}", path.display()));
-        let arguments = ["keeperd", "--insecure"].map(String::from).into_iter().chain(flags);
-        let matches = quorumkv_keeper::config::PROFILE
-            .command::<Flags>()
-            .try_get_matches_from(arguments)
-            .expect("flags");
-        let read = quorumkv_keeper::config::Config::from_matches(&matches).expect("settings").server;
-        // Only the ports are replaced, by free ones.
-        let server = start(Config { port: 0, secure: Some(secure), ..read }).await;
+        let config = secure(dir.path(), &Authority::new("servers"), None);
+        let server = start(Config { host: [0; 4].into(), is_tls_only, ..config }).await;
         assert_eq!(server.address().ip().to_string(), expected);
         assert!(server.secure_address().expect("a port for TLS").ip().is_unspecified());
         server.stop().await.expect("stopped");

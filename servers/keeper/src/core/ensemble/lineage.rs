@@ -44,7 +44,6 @@ pub(crate) struct Ancestor {
 /// What a server stores about its data besides its identity, whose format is frozen.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Provenance {
     /// The origin of its ensemble.
     pub lineage: Lineage,

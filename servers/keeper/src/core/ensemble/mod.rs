@@ -15,7 +15,6 @@ pub use bootstrap::{Bootstrap, Introduction, Step, introduce};
 pub use identity::{Ensemble, Identity, InitialMember};
 pub use ledger::Ledger;
 pub use lineage::{Holdings, Lineage, Provenance};
-pub use quorumkv_replica::TargetMembers;
 pub use roster::Roster;
 pub use servers::{Address, ServerListError, Servers, is_wildcard};
 pub use situation::Situation;
@@ -23,8 +22,6 @@ pub use survey::{Answer, ServerStatus, Survey};
 pub use verdict::{Obstacle, Verdict};
 
 /// The settings of a server that belongs to an ensemble.
-///
-/// The fields are frozen: released programs name all of them in literals.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     /// The [slot](Servers::slot_of) of this server.

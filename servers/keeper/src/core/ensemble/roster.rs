@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Change, Configuration, Member};
+use quorumkv_replica::TargetMembers;
 
-use super::{Servers, TargetMembers};
+use super::Servers;
 
 /// [`TargetMembers`] for a list that can have observers.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -51,7 +51,6 @@ pub struct Answer {
 
 /// The result of one round of probes.
 #[derive(Default, Debug)]
-#[non_exhaustive]
 pub struct Survey {
     /// The answer from each address that gave one.
     pub answers: BTreeMap<String, Answer>,

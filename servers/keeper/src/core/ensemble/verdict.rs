@@ -23,7 +23,6 @@ pub enum Verdict {
 
 /// Why a server does not serve. Each text is a peer address.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// The outcome depends on a server that is not ready.
     #[error(

@@ -21,7 +21,7 @@ mod tests;
 
 use thiserror::Error;
 
-pub use pending::PendingChanges;
+pub(crate) use pending::PendingChanges;
 
 use crate::core::tree::Tree;
 use crate::core::txn::Change;
@@ -29,18 +29,18 @@ use crate::wire::{ErrorCode, Id, Write};
 
 /// The caller of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller<'a> {
+pub(crate) struct Caller<'a> {
     /// The session, which must exist.
-    pub session: i64,
+    pub(crate) session: i64,
     /// All identities, including that of the scheme `ip`.
-    pub ids: &'a [Id],
+    pub(crate) ids: &'a [Id],
     /// Whether the disk has free space. Without it, requests that add data fail with
     /// [`ErrorCode::SystemError`]. Deletes and checks do not.
-    pub has_free_space: bool,
+    pub(crate) has_free_space: bool,
     /// Whether ACLs may use the `x509` scheme, which requires TLS.
-    pub x509_enabled: bool,
+    pub(crate) x509_enabled: bool,
     /// Whether the `sasl` scheme is valid in ACLs.
-    pub sasl_enabled: bool,
+    pub(crate) sasl_enabled: bool,
 }
 
 impl Caller<'_> {
@@ -52,12 +52,12 @@ impl Caller<'_> {
 /// A rejected request. It changes nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{code}")]
-pub struct Rejection {
+pub(crate) struct Rejection {
     /// The error.
-    pub code: ErrorCode,
+    pub(crate) code: ErrorCode,
     /// For a `multi`, one result code per operation: 0 before the failed one, its error, and
     /// [`ErrorCode::RuntimeInconsistency`] after it. Otherwise empty.
-    pub results: Vec<i32>,
+    pub(crate) results: Vec<i32>,
 }
 
 /// The transaction of a change.
@@ -73,7 +73,7 @@ impl PendingChanges {
     ///
     /// # Errors
     /// The request is rejected. Nothing is recorded then, and `zxid` can be reused.
-    pub fn prepare(
+    pub(crate) fn prepare(
         &mut self,
         tree: &Tree,
         write: Write,

@@ -9,7 +9,7 @@ use crate::wire::Acl;
 
 /// The effects of transactions that are logged but not applied yet.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct PendingChanges {
+pub(crate) struct PendingChanges {
     /// Znodes as they will be after the last of these transactions. The map is never iterated, so its order
     /// cannot affect determinism.
     records: HashMap<Arc<str>, Record>,
@@ -70,18 +70,18 @@ impl NodeState {
 impl PendingChanges {
     /// Creates an empty set.
     #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self::default()
     }
 
     /// Whether nothing is pending.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.closing.is_empty()
     }
 
     /// Drops the transactions up to this one, whose effects are in the tree now.
-    pub fn prune(&mut self, upto_zxid: i64) {
+    pub(crate) fn prune(&mut self, upto_zxid: i64) {
         while let Some((_, path)) = self.queue.pop_front_if(|(zxid, _)| *zxid <= upto_zxid) {
             if self.records.get(&path).is_some_and(|record| record.zxid <= upto_zxid) {
                 self.replace(&path, None);

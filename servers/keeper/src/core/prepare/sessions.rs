@@ -21,7 +21,7 @@ impl PendingChanges {
     ///
     /// Returns the changes for the transactions from `zxid` on. The last one closes the session. There are
     /// others only if the paths are too long for one transaction.
-    pub fn close_session(&mut self, tree: &Tree, session: i64, mut zxid: i64) -> Vec<Change> {
+    pub(crate) fn close_session(&mut self, tree: &Tree, session: i64, mut zxid: i64) -> Vec<Change> {
         self.check_order(tree, zxid);
         let (applied, pending) = self.ephemerals_of(tree, session);
         let (mut changes, mut ephemerals, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -44,7 +44,7 @@ impl PendingChanges {
 
     /// Deletes a container that has lost all its children, or an expired TTL znode without children. `None`
     /// if the znode is neither, after all pending transactions.
-    pub fn reap(&mut self, tree: &Tree, path: &str, zxid: i64, now_ms: i64) -> Option<Change> {
+    pub(crate) fn reap(&mut self, tree: &Tree, path: &str, zxid: i64, now_ms: i64) -> Option<Change> {
         self.check_order(tree, zxid);
         let (key, state) = self.lookup(tree, path)?;
         let is_due = match state.owner {

@@ -109,7 +109,7 @@ impl Owner {
                 continue;
             }
             self.status.expired_sessions += u64::from(matches!(notice, Notice::SessionExpired { .. }));
-            self.notices.log(notice, || self.keeper.next_audit_detail());
+            self.notices.log(notice);
         }
     }
 }
