@@ -153,7 +153,7 @@ fn advice(code: i32) -> String {
             ErrorCode::AuthFailed,
             "it refused the login: check the user, the password, and the server's --login",
         ),
-        (ErrorCode::Unimplemented, "it cannot give backups: it is an older keeperd, or Apache ZooKeeper"),
+        (ErrorCode::Unimplemented, "it cannot give backups: is it Apache ZooKeeper?"),
         (ErrorCode::SystemError, "it is busy with other backups: try again later"),
         (ErrorCode::BadArguments, "it has abandoned the backup after a pause: try again"),
     ];

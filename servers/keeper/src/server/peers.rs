@@ -161,13 +161,9 @@ pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Answer, Conn
     let (mut reader, _writer) = connect(dialer, address).await?;
     let receive = async {
         let introduction = frames::receive(&mut reader).await?;
-        let mut status: ServerStatus = match frames::receive(&mut reader).await {
-            Ok(status) => status,
-            // Older releases close the connection here, without ending TLS first.
-            Err(ConnectionError::Closed | ConnectionError::Io(_)) => ServerStatus::default(),
-            Err(error) => return Err(error),
-        };
+        let mut status: ServerStatus = frames::receive(&mut reader).await?;
         status.ledger = match frames::receive(&mut reader).await {
+            // A server of 0.3.0 closes the connection here, without ending TLS first.
             Err(ConnectionError::Closed | ConnectionError::Io(_)) => None,
             ledger => ledger?,
         };

@@ -118,7 +118,7 @@ impl Run {
             tasks.spawn_until(stopping.clone(), pod.follow());
         }
         if config.ensemble.is_some() {
-            // Older builds refuse unknown files in the data directory, but not in the log's folder.
+            // A directory of 0.3.0 has the file in the log's folder.
             quorumkv_net::persist_in(config.data_dir.join("log").join(quorumkv_net::ADDRESSES_FILE));
         }
         let probed = may_wait_for_others(config).then(|| config.four_letter_words.clone());

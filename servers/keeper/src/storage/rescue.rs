@@ -129,7 +129,7 @@ impl Rescue {
     }
 }
 
-/// Marks the source of a rescue by a released build, which left no mark.
+/// Marks the source of a rescue from before 0.3.0, which left no mark.
 fn mark_earlier_rescue(
     from: &Path,
     target: &DataDirectory,

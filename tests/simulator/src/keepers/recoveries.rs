@@ -155,7 +155,7 @@ impl World {
         self.resize(&[b, a, c]);
     }
 
-    /// A restore, or the rescue of a released build, does not name the ensemble that it replaces.
+    /// A restore, or a rescue from before 0.3.0, does not name the ensemble that it replaces.
     fn rescue_without_lineage(&mut self, trio @ [a, b, c]: Trio) {
         self.stop(&trio);
         let successor = self.try_rescue(self.at(a)).expect("no quorum runs");

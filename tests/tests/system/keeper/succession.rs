@@ -230,14 +230,14 @@ async fn a_rescue_is_refused_beside_a_quorum_and_works_once() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_directories_do_not_outvote_the_rescue_of_a_released_build() -> Result<()> {
+async fn old_directories_do_not_outvote_a_rescue_that_has_left_no_mark() -> Result<()> {
     let mut trial = Trial::of_three().await?;
     trial.kill(0..3)?;
     trial.prepare_rescue()?;
     trial.start([0], 0)?;
     trial.expect_ensemble(1).await?;
     trial.kill([0])?;
-    // Released builds have written neither file.
+    // A rescue from before 0.3.0 has written neither file.
     let [provenance, mark] =
         ["data/provenance.json", "aside/rescued"].map(|it| trial.servers[0].directory().join(it));
     [&provenance, &mark].into_iter().try_for_each(fs::remove_file)?;

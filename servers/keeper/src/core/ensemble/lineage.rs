@@ -41,7 +41,7 @@ pub(crate) struct Ancestor {
     digest: u64,
 }
 
-/// What a server stores about its data besides its identity, whose format is frozen.
+/// What a server stores about its data besides its identity, whose file admits no further fields.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Provenance {
@@ -143,8 +143,8 @@ impl Holdings {
         self.digest.take();
     }
 
-    /// When the last rescue of this data took place. Released builds have left no lineage, but only a rescue
-    /// issues a zxid whose lower half is zero.
+    /// When the last rescue of this data took place. Data from before 0.3.0 may have no lineage, but only a
+    /// rescue issues a zxid whose lower half is zero.
     pub(super) fn rescued_ms(&self) -> Option<i64> {
         let stat = self.state.tree.get(CONFIG)?.stat();
         (stat.mzxid > 0 && stat.mzxid.trailing_zeros() >= 32).then_some(stat.mtime)

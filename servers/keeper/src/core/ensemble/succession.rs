@@ -168,10 +168,11 @@ impl Situation {
         if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued && !is_older_copy) {
             return None;
         }
-        let is_led = |it: &Answer| it.status.has_leader || it.status.phase == Phase::Unknown;
         Some(if self.is_listed_alone() {
             Verdict::Refuse(Obstacle::NeedsList)
-        } else if !is_rescued && self.fellows(survey).any(|(at, it)| self.is_listed(at) && is_led(it)) {
+        } else if !is_rescued
+            && self.fellows(survey).any(|(at, it)| self.is_listed(at) && it.status.has_leader)
+        {
             Verdict::Rejoin
         } else {
             Verdict::Wait(if is_older_copy { Obstacle::OlderCopy } else { Obstacle::Retired })
@@ -213,8 +214,7 @@ impl Situation {
         }
         let list = self.list.as_ref().filter(|_| self.is_sole_voter() && !self.has_stored_list)?;
         let gives_way = |Answer { status, .. }: &Answer| {
-            let is_older = status.lineage.begun_ms < self.provenance.lineage.begun_ms;
-            status.is_candidate || (is_older && status.phase != Phase::Unknown)
+            status.is_candidate || status.lineage.begun_ms < self.provenance.lineage.begun_ms
         };
         let is_copy =
             |it: &Answer| it.introduction.node == self.identity.node && it.introduction.server != list.server;

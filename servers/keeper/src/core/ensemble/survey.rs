@@ -7,22 +7,20 @@ use serde::{Deserialize, Serialize};
 
 use super::{Introduction, Ledger, Lineage};
 
-/// How far a server has come since its start.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+/// How far a server has come since its start. The numbers are those on the wire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(into = "u8", try_from = "u8")]
 pub(crate) enum Phase {
-    /// It runs a release that sends no status, and never gives way to another ensemble.
-    #[default]
-    Unknown,
     /// It bootstraps, or reads its data.
-    Loading,
+    Loading = 1,
     /// It knows its data, and has not been cleared to use it.
-    Checking,
+    Checking = 2,
     /// Its replica runs.
-    Running,
+    Running = 3,
 }
 
-/// The message that follows an [`Introduction`], whose format is frozen.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+/// The message that follows an [`Introduction`]. Its encoding has no room for further fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServerStatus {
     pub(super) phase: Phase,
     pub(super) lineage: Lineage,
@@ -35,7 +33,7 @@ pub struct ServerStatus {
     pub(super) is_retired: bool,
     /// The ensemble that it refuses to give way to.
     pub(super) rival: Option<ClusterId>,
-    /// Its start counters, if its release has any. They follow as a message of their own.
+    /// Its start counters, which follow as a message of their own. A server of 0.3.0 sends none.
     #[serde(skip)]
     pub(crate) ledger: Option<Ledger>,
 }
@@ -45,7 +43,7 @@ pub struct ServerStatus {
 pub struct Answer {
     /// Who the server is.
     pub introduction: Introduction,
-    /// The server's phase and data. The default stands for a release that does not say.
+    /// The server's phase and data.
     pub status: ServerStatus,
 }
 
@@ -56,6 +54,21 @@ pub struct Survey {
     pub answers: BTreeMap<String, Answer>,
     /// The addresses whose ports are closed. Unlike silence, that shows that no server runs there.
     pub closed: BTreeSet<String>,
+}
+
+impl From<Phase> for u8 {
+    fn from(phase: Phase) -> Self {
+        phase as Self
+    }
+}
+
+impl TryFrom<u8> for Phase {
+    type Error = &'static str;
+
+    fn try_from(number: u8) -> Result<Self, Self::Error> {
+        let phases = [Self::Loading, Self::Checking, Self::Running];
+        phases.into_iter().find(|&phase| u8::from(phase) == number).ok_or("unknown phase")
+    }
 }
 
 impl Answer {
@@ -69,7 +82,7 @@ impl Answer {
     }
 
     pub(super) const fn is_running(&self) -> bool {
-        matches!(self.status.phase, Phase::Running | Phase::Unknown)
+        matches!(self.status.phase, Phase::Running)
     }
 }
 
@@ -78,7 +91,7 @@ impl Survey {
     #[must_use]
     pub fn lineage_of(&self, ensemble: ClusterId) -> Lineage {
         let members = self.answers.values().filter(|answer| answer.ensemble() == Some(ensemble));
-        // One that has joined with an older release knows less than the others.
+        // The directory of a member may store no lineage, so the most complete one counts.
         let lineages = members.map(|answer| &answer.status.lineage);
         lineages.max_by_key(|it| (it.ancestors.len(), it.begun_ms, it.seed)).cloned().unwrap_or_default()
     }
@@ -93,5 +106,21 @@ impl Survey {
         let is_superseded =
             self.holders().any(|(_, other)| other.status.lineage.ancestor(answer.ensemble()).is_some());
         answer.may_have_data() && answer.is_running() && !is_superseded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_has_the_bytes_of_0_3_0() {
+        for (number, phase) in [(1, Phase::Loading), (2, Phase::Checking), (3, Phase::Running)] {
+            let bytes = [number, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
+            let status: ServerStatus = postcard::from_bytes(&bytes).unwrap();
+            assert_eq!((status.phase, status.has_leader), (phase, true));
+            assert_eq!(postcard::to_allocvec(&status).unwrap(), bytes);
+        }
+        assert!(postcard::from_bytes::<ServerStatus>(&[0; 11]).is_err());
     }
 }
