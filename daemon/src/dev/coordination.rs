@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{join_all, select_all, try_join_all};
-use quorumkv_keeper::core::ensemble::{self, Address, Servers};
+use quorumkv_keeper::core::ensemble::{Address, EnsembleConfig, Servers};
 use quorumkv_keeper::server::{Config, Server, StartError, Whitelist};
 use quorumkv_secure::Security;
 use quorumkv_zookeeper::establish;
@@ -153,7 +153,7 @@ async fn start_keepers(keepers: Keepers, cluster_dir: &ClusterDir) -> Result<Vec
     };
     let servers = Servers(ports.iter().copied().map(address).collect());
     let start = |(server, (port, _)): (u8, (u16, u16))| {
-        let ensemble = ensemble::Config { server, servers: servers.clone() };
+        let ensemble = EnsembleConfig { server, servers: servers.clone() };
         start_keeper(port, cluster_dir.keeper_of(server), Some(ensemble), security.clone())
     };
     try_join_all(ports.into_iter().map(start)).await
@@ -166,7 +166,7 @@ fn security(cluster_dir: &ClusterDir) -> Security {
 async fn start_keeper(
     port: u16,
     data_dir: PathBuf,
-    ensemble: Option<ensemble::Config>,
+    ensemble: Option<EnsembleConfig>,
     security: Security,
 ) -> Result<Server, DevError> {
     let config = Config {

@@ -5,14 +5,14 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use quorumkv_secure::Mode;
 
 use super::flags::Flags;
-use crate::core::ensemble;
+use crate::core::ensemble::EnsembleConfig;
 
 /// Sets the host at which ZooKeeper would listen: that of the server's own entry in the list, or all
 /// interfaces. Beyond loopback, that needs required TLS and logins, or `--insecure`. Returns a warning if the
 /// operator would expect another address.
 pub(super) fn choose(
     flags: &mut Flags,
-    ensemble: Option<&ensemble::Config>,
+    ensemble: Option<&EnsembleConfig>,
     has_zoo_cfg: bool,
 ) -> Option<String> {
     let own = ensemble.map(|ensemble| &ensemble.servers.0[&ensemble.server]);

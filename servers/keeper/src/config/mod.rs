@@ -18,7 +18,7 @@ use quorumkv_secure::{Mode, Security};
 use quorumkv_server::settings::{Common, Profile, SecurityFlags, SettingError, Time, in_range, layered};
 use thiserror::Error;
 
-use crate::core::ensemble::{self, ServerListError, Servers};
+use crate::core::ensemble::{EnsembleConfig, ServerListError, Servers};
 use crate::import::Source;
 use crate::server::{self, Limits, UnknownWord, Whitelist};
 use crate::storage;
@@ -178,7 +178,7 @@ impl Startup {
 fn server_config(
     flags: Flags,
     common: &Common,
-    ensemble: Option<ensemble::Config>,
+    ensemble: Option<EnsembleConfig>,
 ) -> Result<server::Config, ConfigError> {
     let &Common { host, port, insecure, admin_port, max_connections, .. } = common;
     let secure_port = flags.secure_port;
@@ -259,7 +259,7 @@ fn limits(flags: &Flags, connections: usize) -> Result<Limits, SettingError> {
     Ok(Limits { connections, max_packet, ..defaults })
 }
 
-fn ensemble_config(flags: &Flags) -> Result<Option<ensemble::Config>, ConfigError> {
+fn ensemble_config(flags: &Flags) -> Result<Option<EnsembleConfig>, ConfigError> {
     let (server, servers) = match (flags.id, &flags.servers) {
         (None, None) => return Ok(None),
         (Some(server), Some(servers)) => (server, servers.parse::<Servers>()?),
@@ -268,7 +268,7 @@ fn ensemble_config(flags: &Flags) -> Result<Option<ensemble::Config>, ConfigErro
     if servers.get(server).is_none() {
         return Err(ConfigError::NotListed(server));
     }
-    Ok(Some(ensemble::Config { server: Servers::slot_of(server), servers }))
+    Ok(Some(EnsembleConfig { server: Servers::slot_of(server), servers }))
 }
 
 fn time(flag: &'static str, time: Option<Time>) -> Result<Option<Duration>, SettingError> {

@@ -10,7 +10,7 @@ use quorumkv_protocol::entry::{Body, Entry};
 use super::connection::Phase;
 use super::{ConnectionId, Keeper};
 use crate::core::acl::permits;
-use crate::core::txn::{ApplyResult, Change, Event, LoggedTxn, Origin, Outcome, Txn};
+use crate::core::txn::{ApplyResult, Change, LoggedTxn, Origin, Outcome, Txn, WatchEvent};
 use crate::wire::{Acl, notification, permission};
 
 /// The approximate bytes of events per flush. The rest waits for the next one.
@@ -29,7 +29,7 @@ pub(super) struct Delivery {
     ticket: Option<(ConnectionId, u64)>,
     outcome: Outcome,
     /// The remaining events.
-    events: std::vec::IntoIter<Event>,
+    events: std::vec::IntoIter<WatchEvent>,
     /// The current event, encoded once for all watchers, and its ACL.
     packet: Bytes,
     acl: Arc<[Acl]>,

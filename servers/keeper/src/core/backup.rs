@@ -26,10 +26,10 @@ const IDLE_TIMEOUT_MS: u64 = 60_000;
 
 /// The backups in progress.
 #[derive(Debug, Default)]
-pub(super) struct Backups(BTreeMap<ConnectionId, Backup>);
+pub(super) struct Backups(BTreeMap<ConnectionId, OpenBackup>);
 
 #[derive(Debug)]
-struct Backup {
+struct OpenBackup {
     export: Export,
     offset: i64,
     requested_ms: u64,
@@ -67,7 +67,7 @@ impl Keeper {
         let part = export.next_part(PART_BYTES);
         if !part.is_empty() {
             let (offset, requested_ms) = (offset + part.len() as i64, self.now.monotonic_ms);
-            self.backups.0.insert(id, Backup { export, offset, requested_ms });
+            self.backups.0.insert(id, OpenBackup { export, offset, requested_ms });
         }
         Ok(part)
     }

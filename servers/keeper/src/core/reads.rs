@@ -19,7 +19,7 @@ use crate::wire::{
 const MULTI_READ_BYTES: usize = 4 << 20;
 
 /// The caller and the tree.
-struct Reader<'a> {
+struct ReadContext<'a> {
     tree: &'a Tree,
     state: &'a State,
     settings: &'a Settings,
@@ -44,10 +44,11 @@ pub(super) fn read(
         return Ok(Reply::Empty);
     }
     let session = connection.session().unwrap_or(0);
-    Reader { tree, state, settings, watches, connection: id, ids: &connection.ids, session }.read(request)
+    ReadContext { tree, state, settings, watches, connection: id, ids: &connection.ids, session }
+        .read(request)
 }
 
-impl Reader<'_> {
+impl ReadContext<'_> {
     fn read(mut self, request: &Request) -> Result<Reply, ErrorCode> {
         match request {
             Request::Exists { path, watch } => self.exists(path, *watch),

@@ -83,7 +83,7 @@ pub enum Change {
         /// Its access control list.
         acl: Arc<[Acl]>,
         /// Its kind.
-        owner: Owner,
+        owner: ZnodeOwner,
         /// How many children its parent has had after this. The parent's next sequential child gets this
         /// number.
         parent_creations: i32,
@@ -160,7 +160,7 @@ impl Change {
 
 /// The kind of a znode, which determines its lifetime.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Owner {
+pub enum ZnodeOwner {
     /// It exists until it is deleted.
     Nobody,
     /// It is deleted with this session.
@@ -177,7 +177,7 @@ pub struct ApplyResult {
     /// The result for the caller.
     pub outcome: Outcome,
     /// The events for watchers, in order.
-    pub events: Vec<Event>,
+    pub events: Vec<WatchEvent>,
 }
 
 /// The result of a change for its caller.
@@ -203,7 +203,7 @@ pub enum Outcome {
 ///
 /// A client with both a data watch and a child watch on a deleted znode is notified once.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Event {
+pub struct WatchEvent {
     /// The kind.
     pub kind: EventKind,
     /// The path of the znode.
@@ -249,10 +249,13 @@ mod tests {
                 Change::CloseSession { ephemerals: vec![Arc::clone(&path), "/b".into()] },
                 "1203d8040102022f61022f62",
             ),
-            (create(Owner::Nobody, data.clone()), "1203d80402022f6101027879013e0664696765737403753a680006"),
-            (create(Owner::Session(-1), None), "1203d80402022f6100013e0664696765737403753a68010106"),
-            (create(Owner::Container, None), "1203d80402022f6100013e0664696765737403753a680206"),
-            (create(Owner::Ttl(5), None), "1203d80402022f6100013e0664696765737403753a68030a06"),
+            (
+                create(ZnodeOwner::Nobody, data.clone()),
+                "1203d80402022f6101027879013e0664696765737403753a680006",
+            ),
+            (create(ZnodeOwner::Session(-1), None), "1203d80402022f6100013e0664696765737403753a68010106"),
+            (create(ZnodeOwner::Container, None), "1203d80402022f6100013e0664696765737403753a680206"),
+            (create(ZnodeOwner::Ttl(5), None), "1203d80402022f6100013e0664696765737403753a68030a06"),
             (Change::Delete { path: Arc::clone(&path) }, "1203d80403022f61"),
             (Change::SetData { path: Arc::clone(&path), data, version: 2 }, "1203d80404022f610102787904"),
             (

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::ConnectionId;
-use crate::core::txn::Event;
+use crate::core::txn::WatchEvent;
 use crate::wire::path;
 use crate::wire::{EventKind, WatchKind, WatchMode};
 
@@ -216,7 +216,7 @@ impl Watches {
     }
 
     /// The connections to notify of an event, each once.
-    pub(super) fn fire(&mut self, event: &Event) -> BTreeSet<ConnectionId> {
+    pub(super) fn fire(&mut self, event: &WatchEvent) -> BTreeSet<ConnectionId> {
         match event.kind {
             EventKind::Created | EventKind::DataChanged => self.data.fire(&event.path),
             EventKind::ChildrenChanged => self.child.fire(&event.path),
@@ -252,8 +252,8 @@ mod tests {
     const ME: ConnectionId = ConnectionId(1);
     const YOU: ConnectionId = ConnectionId(2);
 
-    fn event(kind: EventKind, path: &str) -> Event {
-        Event { kind, path: path.into(), acl: Acl::open().into() }
+    fn event(kind: EventKind, path: &str) -> WatchEvent {
+        WatchEvent { kind, path: path.into(), acl: Acl::open().into() }
     }
 
     fn notified(watches: &mut Watches, kind: EventKind, path: &str) -> Vec<u64> {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::error::Problem;
 use super::{owner, password};
 use crate::core::tree::{Node, Session, Tree};
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::server::Limits;
 use crate::wire::{Acl, path};
 
@@ -84,9 +84,9 @@ impl Image {
             }
             let is_in_place = match path::parent(path) {
                 Some(parent) => {
-                    self.nodes.get(parent).is_some_and(|it| !matches!(it.owner, Owner::Session(_)))
+                    self.nodes.get(parent).is_some_and(|it| !matches!(it.owner, ZnodeOwner::Session(_)))
                 }
-                None => node.owner == Owner::Nobody,
+                None => node.owner == ZnodeOwner::Nobody,
             };
             if !is_in_place {
                 return Err(Problem::Damaged(format!("neither it nor the log has a valid parent of {path}")));
@@ -164,7 +164,7 @@ impl Image {
     }
 
     fn insert(&mut self, path: &Arc<str>, node: Node) {
-        if let Owner::Session(id) = node.owner {
+        if let ZnodeOwner::Session(id) = node.owner {
             self.ephemerals.entry(id).or_default().insert(Arc::clone(path));
         }
         self.nodes.insert(Arc::clone(path), Box::new(node));
@@ -172,7 +172,7 @@ impl Image {
 
     fn remove(&mut self, path: &str) {
         self.without_acl.remove(path);
-        if let Some(Owner::Session(id)) = self.nodes.remove(path).map(|node| node.owner)
+        if let Some(ZnodeOwner::Session(id)) = self.nodes.remove(path).map(|node| node.owner)
             && let Some(paths) = self.ephemerals.get_mut(&id)
         {
             paths.remove(path);

@@ -1,6 +1,6 @@
 //! ZooKeeper's stored `ephemeralOwner`, which also marks containers and TTL znodes.
 
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 
 const CONTAINER: i64 = i64::MIN;
 
@@ -8,21 +8,21 @@ const CONTAINER: i64 = i64::MIN;
 const TTL_BITS: i64 = (1 << 40) - 1;
 const TTL_MARK: i64 = -1 << 56;
 
-pub(super) const fn decode(stored: i64) -> Owner {
+pub(super) const fn decode(stored: i64) -> ZnodeOwner {
     match stored {
-        0 => Owner::Nobody,
-        CONTAINER => Owner::Container,
-        _ if stored & !TTL_BITS == TTL_MARK => Owner::Ttl(stored & TTL_BITS),
-        session => Owner::Session(session),
+        0 => ZnodeOwner::Nobody,
+        CONTAINER => ZnodeOwner::Container,
+        _ if stored & !TTL_BITS == TTL_MARK => ZnodeOwner::Ttl(stored & TTL_BITS),
+        session => ZnodeOwner::Session(session),
     }
 }
 
-pub(super) const fn encode(owner: Owner) -> i64 {
+pub(super) const fn encode(owner: ZnodeOwner) -> i64 {
     match owner {
-        Owner::Nobody => 0,
-        Owner::Container => CONTAINER,
-        Owner::Ttl(ttl) => TTL_MARK | ttl,
-        Owner::Session(session) => session,
+        ZnodeOwner::Nobody => 0,
+        ZnodeOwner::Container => CONTAINER,
+        ZnodeOwner::Ttl(ttl) => TTL_MARK | ttl,
+        ZnodeOwner::Session(session) => session,
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) fn read(input: impl BufRead, compression: Compression) -> Result<Snap
         Compression::Gzip => Box::new(BufReader::new(GzDecoder::new(input))),
         Compression::Snappy => Box::new(SnappyReader::new(input)?),
     };
-    let mut reader = Reader { input, checksum: Adler32::new() };
+    let mut reader = JuteStream { input, checksum: Adler32::new() };
     format::check_header(&reader.array()?, MAGIC)?;
     let mut snapshot = Snapshot::default();
     for _ in 0..bounded("the number of sessions", reader.int()?, MAX_ITEMS)? {
@@ -81,12 +81,12 @@ pub(super) fn read(input: impl BufRead, compression: Compression) -> Result<Snap
 }
 
 /// Reads jute from a stream, and computes its checksum.
-struct Reader<R> {
+struct JuteStream<R> {
     input: R,
     checksum: Adler32,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> JuteStream<R> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
         let array = format::read_array(&mut self.input)?;
         self.checksum.write_slice(&array);
@@ -149,7 +149,7 @@ impl<R: Read> Reader<R> {
     fn trailer(mut self, snapshot: &mut Snapshot) -> Result<(), Problem> {
         let rest = format::read_at_most(&mut self.input, DIGEST_BYTES + LAST_ZXID_BYTES + 1)?;
         let has_only_zxid = rest.len() == LAST_ZXID_BYTES && rest.ends_with(&SEAL_END);
-        let mut rest = Reader { input: &rest[..], checksum: self.checksum };
+        let mut rest = JuteStream { input: &rest[..], checksum: self.checksum };
         if !rest.input.is_empty() && !has_only_zxid {
             let digest = Digest { zxid: rest.long()?, version: rest.int()?, sum: rest.long()? };
             rest.seal()?;

@@ -6,7 +6,7 @@ use super::digest::Digest;
 use super::error::Problem;
 use super::format::{acl_entry, znode_path};
 use super::password;
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::wire::jute::Decoder;
 use crate::wire::{Acl, op};
 
@@ -66,10 +66,10 @@ fn change(kind: i32, session: i64, input: &mut Decoder<'_>) -> Result<Change, Pr
             let is_ephemeral = matches!(kind, op::CREATE | op::CREATE2) && input.boolean()?;
             let parent_creations = input.int()?;
             let owner = match kind {
-                op::CREATE_CONTAINER => Owner::Container,
-                op::CREATE_TTL => Owner::Ttl(input.long()?),
-                _ if is_ephemeral => Owner::Session(session),
-                _ => Owner::Nobody,
+                op::CREATE_CONTAINER => ZnodeOwner::Container,
+                op::CREATE_TTL => ZnodeOwner::Ttl(input.long()?),
+                _ if is_ephemeral => ZnodeOwner::Session(session),
+                _ => ZnodeOwner::Nobody,
             };
             Change::Create { path, data, acl, owner, parent_creations }
         }

@@ -18,7 +18,7 @@ use quorumkv_scaling::Pod;
 use quorumkv_server::admin::{Monitored, Readiness};
 use tokio::sync::{mpsc, oneshot};
 
-use super::owner::Event;
+use super::owner::ServerEvent;
 use crate::core::{LatencyHistogram, Metrics};
 
 /// The metrics that the owner reports.
@@ -37,7 +37,7 @@ pub(super) struct MetricsSnapshot {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admin {
     /// The owner's queue, once the server has started.
-    pub(super) owner: Arc<OnceLock<mpsc::Sender<Event>>>,
+    pub(super) owner: Arc<OnceLock<mpsc::Sender<ServerEvent>>>,
     pub(super) pod: Option<Pod>,
 }
 
@@ -45,7 +45,7 @@ impl Admin {
     /// Queries the owner, which responds as long as the server runs.
     async fn snapshot(&self) -> Option<MetricsSnapshot> {
         let (reply, answer) = oneshot::channel();
-        self.owner.get()?.send(Event::Metrics { reply }).await.ok()?;
+        self.owner.get()?.send(ServerEvent::Metrics { reply }).await.ok()?;
         answer.await.ok()
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::peers::{self, LocalServer};
 use super::{Config, StartError, blocking, succession};
-use crate::core::ensemble::{self, Bootstrap, Provenance, Servers, Step, Survey};
+use crate::core::ensemble::{Bootstrap, EnsembleConfig, Provenance, Servers, Step, Survey};
 use crate::storage::Directory;
 
 /// The interval between polls of the other servers.
@@ -22,7 +22,7 @@ pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) async fn run(
     mut directory: Directory,
     config: &Config,
-    own: &ensemble::Config,
+    own: &EnsembleConfig,
     local: &LocalServer,
     dialer: &Dialer,
 ) -> Result<Directory, StartError> {

@@ -18,7 +18,7 @@ use super::four_letter::{Whitelist, Word};
 use super::frames::{Batch, Frames};
 use super::login::{Authenticator, LoginEnd};
 use super::outbox::{CapacityNotifier, Outbox, OutboxBudget};
-use super::owner::Event;
+use super::owner::ServerEvent;
 use crate::core::acl::Subject;
 use crate::core::{ConnectionId, SaslToken, User};
 
@@ -62,7 +62,7 @@ pub(super) enum ConnectionError {
 /// The state that all connections share.
 #[derive(Clone, Debug)]
 pub(super) struct Context {
-    pub(super) events: mpsc::Sender<Event>,
+    pub(super) events: mpsc::Sender<ServerEvent>,
     pub(super) whitelist: Whitelist,
     pub(super) limits: Limits,
     pub(super) budget: Pool,
@@ -142,7 +142,7 @@ where
     let mut authenticator =
         Authenticator::new(security, peer.address, peer.is_tls, peer.user.as_ref(), is_admitted);
     let entropy = rand::random();
-    send(&context, Event::Opened { peer, entropy, handle: Arc::clone(&handle) }).await?;
+    send(&context, ServerEvent::Opened { peer, entropy, handle: Arc::clone(&handle) }).await?;
     let stall = context.limits.progress_timeout;
     let owner = CapacityNotifier { connection, events: &context.events };
     let login = async {
@@ -156,7 +156,7 @@ where
         ended = handle.outbox.drain(&mut write, stall, &owner) => ended,
     };
     // If the owner has stopped, it needs no event.
-    let _ = send(&context, Event::Closed(connection)).await;
+    let _ = send(&context, ServerEvent::Closed(connection)).await;
     if ended.is_ok() {
         let _ = timeout(LINGER_TIMEOUT, frames.discard()).await;
     }
@@ -173,7 +173,7 @@ async fn read_loop<R: AsyncRead + Unpin>(
     mut batch: Batch,
 ) -> ConnectionError {
     loop {
-        if send(context, Event::Packets { connection, batch }).await.is_err() {
+        if send(context, ServerEvent::Packets { connection, batch }).await.is_err() {
             // The owner has stopped, but the outbox still has to be sent.
             std::future::pending::<()>().await;
         }
@@ -185,7 +185,7 @@ async fn read_loop<R: AsyncRead + Unpin>(
     }
 }
 
-async fn send(context: &Context, event: Event) -> Result<(), ConnectionError> {
+async fn send(context: &Context, event: ServerEvent) -> Result<(), ConnectionError> {
     context.events.send(event).await.map_err(|_| ConnectionError::Closed)
 }
 
@@ -206,7 +206,7 @@ async fn answer(context: &Context, word: Word, from: SocketAddr) -> Result<Strin
         return Ok(refusal);
     }
     let (reply, answer) = oneshot::channel();
-    send(context, Event::Word { word, from, reply }).await?;
+    send(context, ServerEvent::Word { word, from, reply }).await?;
     answer.await.map_err(|_| ConnectionError::Closed)
 }
 
@@ -257,8 +257,10 @@ mod tests {
         let (read, write) = split(server);
         let serving = tokio::spawn(serve(context, peer, read, write));
         client.write_all(&PACKET).await.expect("written");
-        let Some(Event::Opened { handle, .. }) = owner.recv().await else { panic!("there is a connection") };
-        assert!(matches!(owner.recv().await, Some(Event::Packets { .. })));
+        let Some(ServerEvent::Opened { handle, .. }) = owner.recv().await else {
+            panic!("there is a connection")
+        };
+        assert!(matches!(owner.recv().await, Some(ServerEvent::Packets { .. })));
         handle.gate.add_permits(1);
         assert!(handle.outbox.push(Bytes::from(vec![7; 10_000])));
         handle.outbox.close();

@@ -9,7 +9,7 @@ use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::sync::mpsc;
 
 use super::PeerEvent;
-use super::owner::Event;
+use super::owner::ServerEvent;
 use super::peers;
 use crate::core::ensemble::Roster;
 use crate::core::txn::LoggedTxn;
@@ -51,7 +51,7 @@ impl Discovery {
         ensemble: ClusterId,
         target: &Roster,
         own: u8,
-        events: &mpsc::Sender<Event>,
+        events: &mpsc::Sender<ServerEvent>,
     ) {
         for (&server, address) in target.servers.iter().filter(|(server, _)| **server != own) {
             let (events, address, me) = (events.clone(), address.clone(), peers.me);
@@ -59,7 +59,7 @@ impl Discovery {
             peers.tasks.spawn(async move {
                 if let Some(joining) = find(&dialer, me, ensemble, server, &address).await {
                     // The owner may have exited.
-                    let _ = events.send(Event::JoiningServer(joining)).await;
+                    let _ = events.send(ServerEvent::JoiningServer(joining)).await;
                 }
             });
         }

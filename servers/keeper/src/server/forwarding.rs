@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::PeerEvent;
-use super::owner::Event;
+use super::owner::ServerEvent;
 use crate::core::txn::LoggedTxn;
 use crate::core::{Forward, LeaderReply};
 
@@ -62,7 +62,7 @@ impl ForwardingLink {
         cluster: ClusterId,
         leader: Member,
         number: u64,
-        events: mpsc::Sender<Event>,
+        events: mpsc::Sender<ServerEvent>,
     ) -> Self {
         let end = CancellationToken::new();
         let run = run(peers.clone(), cluster, leader.clone(), number, events);
@@ -91,7 +91,7 @@ async fn run(
     cluster: ClusterId,
     leader: Member,
     number: u64,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ServerEvent>,
 ) {
     let hello = Hello::new(Some(cluster), Role::Forwarder { node: peers.me });
     loop {
@@ -112,7 +112,7 @@ async fn serve(
     mut reader: Reader,
     mut writer: Writer,
     number: u64,
-    events: &mpsc::Sender<Event>,
+    events: &mpsc::Sender<ServerEvent>,
 ) -> ConnectionError {
     let (epoch, link) = match frames::receive(&mut reader).await {
         Ok(FromLeader::Welcome(epoch, link)) => (epoch, link),
@@ -120,7 +120,7 @@ async fn serve(
         Err(error) => return error,
     };
     let (to_forwards, mut forwards) = mpsc::channel(QUEUED_BATCHES);
-    let send = async |event| events.send(Event::ForwardingLink { number, event }).await;
+    let send = async |event| events.send(ServerEvent::ForwardingLink { number, event }).await;
     if send(LinkEvent::Opened(epoch, link, to_forwards)).await.is_err() {
         return ConnectionError::Closed;
     }
@@ -157,13 +157,13 @@ pub(super) async fn accept(
     server: NodeId,
     mut reader: Reader,
     mut writer: Writer,
-    events: &mpsc::Sender<Event>,
+    events: &mpsc::Sender<ServerEvent>,
 ) -> Result<(), ConnectionError> {
     let (to_replies, mut leader_replies) = mpsc::channel(QUEUED_BATCHES);
     let (reply, opened) = oneshot::channel();
     let closed = |_| ConnectionError::Closed;
     events
-        .send(Event::LinkRequested { server, leader_replies: to_replies, reply })
+        .send(ServerEvent::LinkRequested { server, leader_replies: to_replies, reply })
         .await
         .map_err(|_| ConnectionError::Closed)?;
     let Some((epoch, link)) = opened.await.map_err(closed)? else { return Ok(()) };
@@ -172,7 +172,10 @@ pub(super) async fn accept(
     let read = async {
         loop {
             let forward: Forward = frames::receive(&mut reader).await?;
-            events.send(Event::Forwarded { link, forward }).await.map_err(|_| ConnectionError::Closed)?;
+            events
+                .send(ServerEvent::Forwarded { link, forward })
+                .await
+                .map_err(|_| ConnectionError::Closed)?;
         }
     };
     let write = async {
@@ -185,6 +188,6 @@ pub(super) async fn accept(
     };
     let ended: Result<(), ConnectionError> = tokio::select! { ended = read => ended, ended = write => ended };
     // The owner may have exited.
-    let _ = events.send(Event::LinkClosed { link }).await;
+    let _ = events.send(ServerEvent::LinkClosed { link }).await;
     ended
 }

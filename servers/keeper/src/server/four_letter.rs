@@ -12,7 +12,7 @@ use quorumkv_server::listener::ConnectionLimit;
 
 use super::dates;
 use super::tls::Handshakes;
-use crate::core::ensemble;
+use crate::core::ensemble::EnsembleConfig;
 use crate::core::{ConnectionView, Keeper, Latency};
 use crate::wire::op;
 
@@ -44,7 +44,7 @@ pub(super) struct Status {
     pub(super) expired_sessions: u64,
     pub(super) slots: Arc<ConnectionLimit>,
     pub(super) handshakes: Arc<Handshakes>,
-    pub(super) settings: Settings,
+    pub(super) settings: ConfValues,
     /// The number of reachable servers, including this one.
     pub(super) reachable: usize,
     /// The number of live non-voting members, if this server leads.
@@ -57,7 +57,7 @@ pub(super) struct Status {
 
 /// The data for `conf`.
 #[derive(Debug)]
-pub(super) struct Settings {
+pub(super) struct ConfValues {
     /// The client address.
     pub(super) address: SocketAddr,
     /// The TLS client address, if there is one.
@@ -69,7 +69,7 @@ pub(super) struct Settings {
     pub(super) min_session_ms: i32,
     pub(super) max_session_ms: i32,
     /// The ensemble, if there is one.
-    pub(super) ensemble: Option<ensemble::Config>,
+    pub(super) ensemble: Option<EnsembleConfig>,
 }
 
 /// The response of a server whose storage is not open yet.
@@ -117,7 +117,7 @@ pub(super) fn answer(word: Word, from: SocketAddr, keeper: &mut Keeper, status: 
         Word::Envi => system::environment(&full_version(status)),
         Word::Conf => conf::configuration(&status.settings, keeper),
         Word::Dirs => {
-            let Settings { snapshots, log, .. } = &status.settings;
+            let ConfValues { snapshots, log, .. } = &status.settings;
             format!("datadir_size: {}\nlogdir_size: {}\n", system::size(snapshots), system::size(log))
         }
         Word::Dump => dump(keeper),

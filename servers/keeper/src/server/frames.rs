@@ -55,7 +55,7 @@ pub(super) struct Batch {
 #[derive(Debug)]
 pub(super) struct Frames<R> {
     half: R,
-    decoder: Decoder,
+    decoder: PacketSplitter,
     budget: Pool,
     charge: Option<Charge>,
     /// The timeout for completing a partial packet.
@@ -69,7 +69,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     pub(super) fn new(half: R, budget: Pool, stall_timeout: Duration) -> Self {
         Self {
             half,
-            decoder: Decoder::default(),
+            decoder: PacketSplitter::default(),
             budget,
             charge: None,
             stall_timeout,
@@ -165,19 +165,19 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
 /// Splits a stream into packets.
 #[derive(Debug)]
-struct Decoder {
+struct PacketSplitter {
     /// The incomplete packet, with its length.
     rest: BytesMut,
     max_packet: u32,
 }
 
-impl Default for Decoder {
+impl Default for PacketSplitter {
     fn default() -> Self {
         Self { rest: BytesMut::new(), max_packet: MAX_PACKET }
     }
 }
 
-impl Decoder {
+impl PacketSplitter {
     /// Adds received bytes. Packets before an invalid length are returned as well.
     fn feed(&mut self, bytes: &[u8], frames: &mut Vec<Bytes>) -> Result<(), ConnectionError> {
         if self.rest.is_empty() {
@@ -245,7 +245,7 @@ mod tests {
         let contents: Vec<Vec<u8>> = (0..40u8).map(|i| vec![i; usize::from(i) * 7 % 30]).collect();
         let stream: Vec<u8> = contents.iter().flat_map(|content| packet(content)).collect();
         for step in 1..stream.len() {
-            let (mut decoder, mut frames) = (Decoder::default(), Vec::new());
+            let (mut decoder, mut frames) = (PacketSplitter::default(), Vec::new());
             for part in stream.chunks(step) {
                 decoder.feed(part, &mut frames).expect("packets");
             }
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn an_invalid_length_is_an_error_after_the_complete_packets() {
         for length in [MAX_PACKET + 1, u32::MAX, 0x8000_0000] {
-            let (mut decoder, mut frames) = (Decoder::default(), Vec::new());
+            let (mut decoder, mut frames) = (PacketSplitter::default(), Vec::new());
             let mut stream = packet(b"whole");
             stream.extend(length.to_be_bytes());
             decoder.feed(&stream, &mut frames).expect("one packet");

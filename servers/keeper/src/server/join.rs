@@ -11,12 +11,14 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
-use super::owner::Event;
+use super::owner::ServerEvent;
 use super::peers::{LocalServer, PeerPort};
 use super::starts::LedgerFile;
 use super::{Config, StartError, blocking, bootstrap, fail, interfaces, succession};
 use crate::core::Keeper;
-use crate::core::ensemble::{self, Address, Holdings, Provenance, Roster, Servers, Situation};
+use crate::core::ensemble::{
+    Address, EnsembleConfig, Holdings, Obstacle, Provenance, Roster, Servers, Situation,
+};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
 use crate::storage::{Directory, Identity, OpenError, Opened, Storage};
@@ -34,7 +36,7 @@ pub(super) struct JoinedServer {
 /// directory was replaced, so the server has to start again.
 pub(super) async fn join(
     config: &Config,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ServerEvent>,
     peer_events: mpsc::Sender<PeerEvent>,
     tasks: Tasks,
     stopping: &CancellationToken,
@@ -111,13 +113,13 @@ async fn open_directory(config: &Config, dialer: &Dialer) -> Result<(Directory, 
     situation.ledger = ledger;
     (situation.is_pod, situation.has_spent_rescue) = (config.pod.is_some(), has_spent_rescue);
     if !situation.identity.has_begun && situation.is_listed_alone() && situation.provenance.has_given_way {
-        return Err(StartError::Ensemble(ensemble::Obstacle::NeedsList.to_string()));
+        return Err(StartError::Ensemble(Obstacle::NeedsList.to_string()));
     }
     Ok((directory, LocalServer::new(situation, LedgerFile::new(&config.data_dir))))
 }
 
 /// Opens the peer port.
-async fn listen(config: &Config, list: &ensemble::Config, port: &PeerPort) -> Result<(), StartError> {
+async fn listen(config: &Config, list: &EnsembleConfig, port: &PeerPort) -> Result<(), StartError> {
     let own = list.servers.0.get(&list.server).ok_or_else(|| {
         StartError::Ensemble(format!("--id is {}, but --servers has no such server", list.server))
     })?;
@@ -139,14 +141,14 @@ async fn listen_at_former_address(config: Config, port: PeerPort) {
     let Some(address) = port.local.situation().provenance.former_address else { return };
     let Ok((host, number)) = quorumkv_net::split(&address) else { return };
     let list =
-        ensemble::Config { server: 0, servers: Servers([(0, Address::participant(0, host, number))].into()) };
+        EnsembleConfig { server: 0, servers: Servers([(0, Address::participant(0, host, number))].into()) };
     if let Err(error) = listen(&config, &list, &port).await {
         tracing::warn!("former members cannot learn that they are superseded, so keep them stopped: {error}");
     }
 }
 
 /// Refuses the data directory of another server.
-fn check_owner(identity: &Identity, ensemble_config: &ensemble::Config) -> Result<(), StartError> {
+fn check_owner(identity: &Identity, ensemble_config: &EnsembleConfig) -> Result<(), StartError> {
     match u8::try_from(Identity::server_of(identity.node)) {
         // A server that started standalone has no slot in its id.
         Ok(known) if known != 0 && known != ensemble_config.server => Err(StartError::Ensemble(format!(
@@ -159,7 +161,7 @@ fn check_owner(identity: &Identity, ensemble_config: &ensemble::Config) -> Resul
 }
 
 /// Warns about voters that the list omits, or marks as observers.
-fn warn_of_differences(ensemble_config: &ensemble::Config, members: &Configuration) {
+fn warn_of_differences(ensemble_config: &EnsembleConfig, members: &Configuration) {
     let roster = Roster::new(&ensemble_config.servers, false);
     let unlisted = members.voters.iter().filter(|voter| !roster.includes(voter));
     let unlisted: Vec<u64> = unlisted

@@ -11,9 +11,9 @@ use quorumkv_links::{Dialer, Tasks};
 use quorumkv_protocol::{ClusterId, NodeId};
 use tokio::sync::mpsc;
 
-use super::owner::Event;
+use super::owner::ServerEvent;
 use super::peers;
-use crate::core::ensemble::{self, Introduction};
+use crate::core::ensemble::{EnsembleConfig, Introduction};
 
 /// The interval between two rounds of probes.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -38,11 +38,11 @@ impl Locator {
     /// Probes the other listed servers, at most once per interval.
     pub(super) fn probe(
         &mut self,
-        list: &ensemble::Config,
+        list: &EnsembleConfig,
         cluster: ClusterId,
         dialer: &Dialer,
         tasks: &Tasks,
-        events: &mpsc::Sender<Event>,
+        events: &mpsc::Sender<ServerEvent>,
     ) {
         if self.probed.is_some_and(|probed| probed.elapsed() < INTERVAL) {
             return;
@@ -57,7 +57,7 @@ impl Locator {
                     && id == cluster
                 {
                     // The owner may have exited.
-                    let _ = events.send(Event::Located(ProbeResponse { address, node, members })).await;
+                    let _ = events.send(ServerEvent::Located(ProbeResponse { address, node, members })).await;
                 }
             });
         }

@@ -13,7 +13,7 @@ use quorumkv_secure::{
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::owner::Event;
+use super::owner::ServerEvent;
 use super::subject::subject;
 use crate::core::{ConnectionId, LoginStep, SaslToken, User};
 use crate::wire::digest_md5::{Challenge, ResponseError};
@@ -109,7 +109,7 @@ impl Authenticator {
         tokens: &mut mpsc::Receiver<SaslToken>,
         within: Duration,
         connection: ConnectionId,
-        owner: &mpsc::Sender<Event>,
+        owner: &mpsc::Sender<ServerEvent>,
     ) -> LoginEnd {
         let mut reloads = self.security.reloads();
         let mut deadline = std::pin::pin!(sleep(within));
@@ -118,11 +118,11 @@ impl Authenticator {
                 Some(token) = tokens.recv() => {
                     let Some(step) = self.step(&token.0).await else { return LoginEnd::Throttled };
                     // If the owner has stopped, it needs no answer.
-                    let _ = owner.send(Event::Login(connection, step)).await;
+                    let _ = owner.send(ServerEvent::Login(connection, step)).await;
                 }
                 Ok(()) = reloads.changed() => if self.is_revoked() {
                     if matches!(&self.exchange, Exchange::Accepted { user, .. } if !self.security.users().contains(user)) {
-                        let _ = owner.send(Event::Login(connection, LoginStep::Removed)).await;
+                        let _ = owner.send(ServerEvent::Login(connection, LoginStep::Removed)).await;
                     }
                     return LoginEnd::Revoked;
                 },

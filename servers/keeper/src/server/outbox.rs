@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::connection::ConnectionError;
-use super::owner::Event;
+use super::owner::ServerEvent;
 use crate::core::ConnectionId;
 
 /// While more bytes than this are queued, the connection's requests are not handled.
@@ -73,7 +73,7 @@ pub(super) fn evict<'a, K: Copy>(
 /// The queued output of one connection. The owner adds to it, and the connection's task sends it.
 #[derive(Debug)]
 pub(super) struct Outbox {
-    state: Mutex<State>,
+    state: Mutex<OutboxState>,
     changed: Notify,
     closing: Notify,
     aborted: Notify,
@@ -83,7 +83,7 @@ pub(super) struct Outbox {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct OutboxState {
     queue: Vec<Bytes>,
     /// Bytes that are queued or being written. 0 if the connection was aborted.
     bytes: usize,
@@ -108,13 +108,13 @@ enum End {
 #[derive(Debug)]
 pub(super) struct CapacityNotifier<'a> {
     pub(super) connection: ConnectionId,
-    pub(super) events: &'a mpsc::Sender<Event>,
+    pub(super) events: &'a mpsc::Sender<ServerEvent>,
 }
 
 impl CapacityNotifier<'_> {
     async fn notify(&self) {
         // Without an owner, the connection ends anyway.
-        let _ = self.events.send(Event::Capacity(self.connection)).await;
+        let _ = self.events.send(ServerEvent::Capacity(self.connection)).await;
     }
 }
 

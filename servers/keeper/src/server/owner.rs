@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use self::event::Event;
+pub(super) use self::event::ServerEvent;
 use super::admin::MetricsSnapshot;
 use super::clock::Clock;
 use super::connection::{ConnectionHandle, Peer};
@@ -52,7 +52,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The queues of events.
 pub(super) struct Sources {
-    pub(super) events: mpsc::Receiver<Event>,
+    pub(super) events: mpsc::Receiver<ServerEvent>,
     /// Peer messages. They are exempt from backpressure, or the peers would consider this server dead.
     pub(super) peers: mpsc::Receiver<PeerEvent>,
     /// The last batch of the log that is durable.
@@ -86,11 +86,11 @@ pub(super) struct Owner {
     /// Since when there has been no leader, and whether that was logged.
     leaderless: Option<(Instant, bool)>,
     /// For the tasks that the owner spawns.
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ServerEvent>,
     /// The results of the replica's tasks. They are exempt from backpressure, since capacity for requests may
     /// depend on them.
     done: (mpsc::Sender<TaskResult>, mpsc::Receiver<TaskResult>),
-    connections: HashMap<ConnectionId, Connection>,
+    connections: HashMap<ConnectionId, ClientConnection>,
     /// Connections whose packets are held back.
     stalled: BTreeSet<ConnectionId>,
     /// The first of them to serve in the next turn.
@@ -106,7 +106,7 @@ pub(super) struct Owner {
 }
 
 #[derive(Debug)]
-struct Connection {
+struct ClientConnection {
     address: SocketAddr,
     handle: Arc<ConnectionHandle>,
     /// Packets that are held back, and their memory. While there are any, the connection is not read.
@@ -122,7 +122,7 @@ impl Owner {
         config: &Config,
         status: Status,
         outboxes: Arc<OutboxBudget>,
-        events: mpsc::Sender<Event>,
+        events: mpsc::Sender<ServerEvent>,
     ) -> Self {
         let JoinedServer { storage, host, local, state, .. } = joined;
         let (settings, security) = (config.settings(), config.security.clone());
@@ -344,11 +344,20 @@ impl Owner {
         }
     }
 
-    fn on_event(&mut self, event: Event) {
+    fn on_event(&mut self, event: ServerEvent) {
         match event {
-            Event::Opened { peer: Peer { connection, address, certificate, user, .. }, entropy, handle } => {
-                let opened =
-                    Connection { address, handle, held: VecDeque::new(), charge: None, is_waiting: false };
+            ServerEvent::Opened {
+                peer: Peer { connection, address, certificate, user, .. },
+                entropy,
+                handle,
+            } => {
+                let opened = ClientConnection {
+                    address,
+                    handle,
+                    held: VecDeque::new(),
+                    charge: None,
+                    is_waiting: false,
+                };
                 self.connections.insert(connection, opened);
                 self.status.connect_requests += 1;
                 self.keeper
@@ -358,23 +367,23 @@ impl Owner {
                         .handle(self.clock.now(), Input::Login(connection, LoginStep::Certified(user)));
                 }
             }
-            Event::Login(id, step) => self.keeper.handle(self.clock.now(), Input::Login(id, step)),
-            Event::Packets { connection: id, batch } => {
+            ServerEvent::Login(id, step) => self.keeper.handle(self.clock.now(), Input::Login(id, step)),
+            ServerEvent::Packets { connection: id, batch } => {
                 let Some(connection) = self.connections.get_mut(&id) else { return };
                 assert!(connection.held.is_empty(), "one permit, one batch");
                 connection.held = batch.frames.into();
                 connection.charge = batch.charge;
                 self.feed_packets(id);
             }
-            Event::Capacity(id) => {
+            ServerEvent::Capacity(id) => {
                 self.feed_packets(id);
             }
-            Event::Closed(id) => {
+            ServerEvent::Closed(id) => {
                 self.connections.remove(&id);
                 self.stalled.remove(&id);
                 self.keeper.handle(self.clock.now(), Input::Closed { connection: id });
             }
-            Event::Metrics { reply } => {
+            ServerEvent::Metrics { reply } => {
                 self.refresh_status();
                 let (values, metrics) =
                     (four_letter::values(&self.keeper, &self.status), self.keeper.metrics().clone());
@@ -385,12 +394,12 @@ impl Owner {
                 // The caller may be gone.
                 let _ = reply.send(MetricsSnapshot { values, metrics, is_ready, stall, is_disk_full });
             }
-            Event::Word { word, from, reply } => {
+            ServerEvent::Word { word, from, reply } => {
                 self.refresh_status();
                 // The caller may be gone.
                 let _ = reply.send(four_letter::answer(word, from, &mut self.keeper, &mut self.status));
             }
-            Event::ForwardingLink { number, event } => {
+            ServerEvent::ForwardingLink { number, event } => {
                 if let Some(link) = self.link.as_mut().filter(|link| link.number == number) {
                     let input = match event {
                         LinkEvent::Opened(epoch, number, forwards) => {
@@ -406,7 +415,7 @@ impl Owner {
                     self.keeper.handle(self.clock.now(), input);
                 }
             }
-            Event::LinkRequested { server, leader_replies, reply } => {
+            ServerEvent::LinkRequested { server, leader_replies, reply } => {
                 let opened = self.keeper.open_link(server);
                 if let Some((_, link)) = opened {
                     // The core now ignores the previous link. That may be the one which the follower uses,
@@ -417,16 +426,16 @@ impl Owner {
                 // The other server may be gone. Then the link is closed.
                 let _ = reply.send(opened);
             }
-            Event::Forwarded { link, forward } => {
+            ServerEvent::Forwarded { link, forward } => {
                 if self.links.contains_key(&link) {
                     self.keeper.handle(self.clock.now(), Input::Forwarded(link, forward));
                 }
             }
-            Event::LinkClosed { link } => {
+            ServerEvent::LinkClosed { link } => {
                 self.links.remove(&link);
             }
-            Event::Located(response) => self.host.locate(self.locator.record(response)),
-            Event::JoiningServer(joining) => self.on_joining_server(joining),
+            ServerEvent::Located(response) => self.host.locate(self.locator.record(response)),
+            ServerEvent::JoiningServer(joining) => self.on_joining_server(joining),
         }
     }
 

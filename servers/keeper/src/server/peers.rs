@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::PeerEvent;
 use super::forwarding;
-use super::owner::Event;
+use super::owner::ServerEvent;
 use super::starts::LedgerFile;
 use super::witnesses::Witnesses;
 use crate::core::ensemble::{Answer, Introduction, Ledger, ServerStatus, Situation, Survey};
@@ -91,7 +91,7 @@ impl LocalServer {
 pub(super) struct PeerPort {
     pub(super) local: LocalServer,
     pub(super) peers: Peers<PeerEvent, LoggedTxn>,
-    pub(super) events: mpsc::Sender<Event>,
+    pub(super) events: mpsc::Sender<ServerEvent>,
     pub(super) stopping: CancellationToken,
 }
 

@@ -5,11 +5,11 @@ use tokio::time::sleep;
 
 use super::bootstrap::INTERVAL;
 use super::{Config, StartError, blocking};
-use crate::core::ensemble::{self, Address, Servers};
+use crate::core::ensemble::{Address, EnsembleConfig, Servers};
 use crate::storage::Directory;
 
 /// The list of the pods with these ordinals. All have the ports of this one.
-pub(super) fn list(pod: &Pod, own: &ensemble::Config, ordinals: impl IntoIterator<Item = u8>) -> Servers {
+pub(super) fn list(pod: &Pod, own: &EnsembleConfig, ordinals: impl IntoIterator<Item = u8>) -> Servers {
     let server = |ordinal: u8| {
         let (id, host) = (u64::from(ordinal) + 1, pod.name().sibling(ordinal));
         (Servers::slot_of(id), Address { id, host, ..own.servers.0[&own.server].clone() })

@@ -22,7 +22,7 @@ use super::frames::packet_budget;
 use super::join::join;
 use super::listener::Clients;
 use super::outbox::OutboxBudget;
-use super::owner::{Event, Owner, Sources};
+use super::owner::{Owner, ServerEvent, Sources};
 use super::tls::{Handshakes, Port};
 use super::{Config, StartError, fail, pods, startup, succession};
 use crate::core::Settings;
@@ -257,7 +257,7 @@ struct Shutdown {
     /// Closes the links to peers.
     linked: CancellationToken,
     /// Keeps the owner's queue open as long as the owner lives.
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ServerEvent>,
 }
 
 impl Shutdown {
@@ -306,9 +306,9 @@ fn built() -> SystemTime {
 }
 
 /// The data for `conf`.
-fn describe(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> four_letter::Settings {
+fn describe(config: &Config, address: SocketAddr, secure: Option<SocketAddr>) -> four_letter::ConfValues {
     let Settings { tick_ms, min_session_ms, max_session_ms, .. } = config.settings();
-    four_letter::Settings {
+    four_letter::ConfValues {
         address,
         secure,
         snapshots: config.data_dir.join("snapshots"),

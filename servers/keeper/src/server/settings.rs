@@ -9,7 +9,7 @@ use quorumkv_secure::{Mode, Security};
 
 use super::Whitelist;
 use crate::core::Settings;
-use crate::core::ensemble;
+use crate::core::ensemble::EnsembleConfig;
 use crate::storage;
 use crate::wire::MAX_PACKET;
 
@@ -38,7 +38,7 @@ pub struct Config {
     /// The directory of a survivor from which to force a new ensemble, if `data_dir` is empty. Default none.
     pub rescue: Option<PathBuf>,
     /// The ensemble, unless the server is standalone. Default none.
-    pub ensemble: Option<ensemble::Config>,
+    pub ensemble: Option<EnsembleConfig>,
     /// The pod of this server, whose StatefulSet then decides the members. Default none.
     pub pod: Option<Pod>,
     /// Whether the super user may change the membership. Default no.

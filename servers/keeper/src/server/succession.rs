@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::bootstrap::{INTERVAL, REPORT_INTERVAL};
 use super::peers::{LocalServer, survey};
 use super::{Config, StartError, blocking};
-use crate::core::ensemble::{self, Holdings, Obstacle, Provenance, Situation, Verdict};
+use crate::core::ensemble::{EnsembleConfig, Holdings, Obstacle, Provenance, Situation, Verdict};
 use crate::storage::{Directory, Old, OpenError, RescuePlan, Storage};
 
 /// How long a silent server delays the start of a member.
@@ -26,7 +26,7 @@ pub(super) async fn rescue(config: &Config, dialer: &Dialer) -> Result<bool, Sta
     let (source, dir, options) = (from.clone(), config.data_dir.clone(), config.storage.clone());
     match blocking(move || RescuePlan::new(&source, &dir, &options)).await?? {
         RescuePlan::Done => Ok(false),
-        RescuePlan::Spent if config.ensemble.as_ref().is_none_or(ensemble::Config::has_no_other_voter) => {
+        RescuePlan::Spent if config.ensemble.as_ref().is_none_or(EnsembleConfig::has_no_other_voter) => {
             Err(RescuePlan::spent(from).into())
         }
         RescuePlan::Spent => {

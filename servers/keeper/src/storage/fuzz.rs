@@ -14,7 +14,7 @@ use super::{SnapshotError, convert, snapshot};
 use crate::core::state::State;
 use crate::core::tree::Tree;
 use crate::core::tree::fuzz::{encoded, samples};
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::wire::{Acl, Id};
 
 const ZXID: i64 = 300;
@@ -22,7 +22,7 @@ const ZXID: i64 = 300;
 fn changes() -> Vec<Change> {
     let acl: Arc<[Acl]> = [Acl { permissions: 31, id: Id::new("digest", "u:h") }].into();
     let (path, data): (Arc<str>, _) = ("/a".into(), Some(Bytes::from_static(b"xy")));
-    let owners = [Owner::Nobody, Owner::Session(-1), Owner::Container, Owner::Ttl(5)];
+    let owners = [ZnodeOwner::Nobody, ZnodeOwner::Session(-1), ZnodeOwner::Container, ZnodeOwner::Ttl(5)];
     let mut changes = vec![
         Change::CreateSession { timeout_ms: 4000, password: [7; 16] },
         Change::CloseSession { ephemerals: vec![Arc::clone(&path), "/b".into()] },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorumkv_keeper::core::ensemble::{self, Servers};
+use quorumkv_keeper::core::ensemble::{EnsembleConfig, Servers};
 use quorumkv_keeper::server::{Config, Limits, Server};
 use tempfile::TempDir;
 use tokio::net::{TcpSocket, TcpStream};
@@ -50,7 +50,7 @@ impl Ensemble {
     }
 
     pub(crate) fn settings(&self, number: u8) -> Config {
-        let ensemble = Some(ensemble::Config { server: number, servers: self.list.clone() });
+        let ensemble = Some(EnsembleConfig { server: number, servers: self.list.clone() });
         Config { ensemble, ..config(&self.dir.path().join(number.to_string())) }
     }
 

@@ -6,7 +6,7 @@ use quorumkv_links::starts::{StartVerdict, Starts};
 use quorumkv_protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::survey::Phase;
+use super::survey::StartPhase;
 use super::{Answer, Obstacle, Provenance, Situation, Survey, Verdict};
 
 /// The start counters that a server has stored: its own, and those of the others.
@@ -60,7 +60,7 @@ impl Situation {
         if !self.provenance.is_older_copy && ledgers.any(|it| it.exposes(self.identity.node, &self.ledger)) {
             return Some(Verdict::Store(Provenance { is_older_copy: true, ..self.provenance.clone() }));
         }
-        let slot = self.list.as_ref().filter(|_| self.phase == Phase::Checking)?.server;
+        let slot = self.list.as_ref().filter(|_| self.phase == StartPhase::Checking)?.server;
         let is_unaware = |Answer { introduction, status }: &Answer| {
             !status.is_retired
                 && introduction.node != self.identity.node

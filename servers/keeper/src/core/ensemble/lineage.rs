@@ -13,7 +13,7 @@ use sha1::{Digest, Sha1};
 
 use crate::core::state::State;
 use crate::core::tree::Tree;
-use crate::core::txn::{Change, LoggedTxn, Owner};
+use crate::core::txn::{Change, LoggedTxn, ZnodeOwner};
 use crate::wire::path::{CONFIG, ROOT};
 
 /// The most ancestors that a lineage names. Servers of an earlier one count as unrelated.
@@ -179,7 +179,7 @@ fn digest(tree: &Tree) -> u64 {
     let (mut hash, mut paths) = (Sha1::new(), vec![ROOT.to_owned()]);
     while let Some(path) = paths.pop() {
         let Some(node) = tree.get(&path) else { continue };
-        if path == CONFIG || matches!(node.owner(), Owner::Session(_)) {
+        if path == CONFIG || matches!(node.owner(), ZnodeOwner::Session(_)) {
             continue;
         }
         let stat = node.stat();

@@ -23,14 +23,14 @@ pub use verdict::{Obstacle, Verdict};
 
 /// The settings of a server that belongs to an ensemble.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Config {
+pub struct EnsembleConfig {
     /// The [slot](Servers::slot_of) of this server.
     pub server: u8,
     /// All servers, including this one.
     pub servers: Servers,
 }
 
-impl Config {
+impl EnsembleConfig {
     /// Whether this server is the only voter of its list.
     pub(crate) fn has_no_other_voter(&self) -> bool {
         self.servers.0.iter().all(|(&slot, server)| slot == self.server || server.is_observer)

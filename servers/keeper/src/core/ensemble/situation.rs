@@ -6,9 +6,10 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId};
 
-use super::survey::Phase;
+use super::survey::StartPhase;
 use super::{
-    Answer, Config, Holdings, Identity, Ledger, Lineage, Provenance, Roster, ServerStatus, Survey, introduce,
+    Answer, EnsembleConfig, Holdings, Identity, Ledger, Lineage, Provenance, Roster, ServerStatus, Survey,
+    introduce,
 };
 use crate::core::server_list::has_stored_list;
 use crate::core::state::State;
@@ -26,8 +27,8 @@ pub struct Situation {
     pub is_pod: bool,
     /// Whether `--rescue` names a directory that was rescued before.
     pub has_spent_rescue: bool,
-    pub(super) list: Option<Config>,
-    pub(super) phase: Phase,
+    pub(super) list: Option<EnsembleConfig>,
+    pub(super) phase: StartPhase,
     /// The newest members in its log.
     pub(super) members: Configuration,
     pub(super) has_entries: bool,
@@ -38,7 +39,7 @@ pub struct Situation {
 impl Situation {
     /// A server that has yet to read its data.
     #[must_use]
-    pub fn new(identity: Identity, provenance: Provenance, list: Option<Config>) -> Self {
+    pub fn new(identity: Identity, provenance: Provenance, list: Option<EnsembleConfig>) -> Self {
         Self {
             identity,
             provenance,
@@ -46,7 +47,7 @@ impl Situation {
             is_pod: false,
             has_spent_rescue: false,
             list,
-            phase: Phase::Loading,
+            phase: StartPhase::Loading,
             members: Configuration::UNKNOWN,
             has_entries: true,
             has_stored_list: false,
@@ -58,7 +59,7 @@ impl Situation {
     pub fn loaded(&mut self, holdings: &Holdings) {
         let state = holdings.state();
         self.runs(state, state.applied, &state.members, false);
-        self.phase = Phase::Checking;
+        self.phase = StartPhase::Checking;
         if self.provenance.lineage == Lineage::default() {
             // The earliest rescues have left no time either. Their trace is a zxid with the epoch of an ensemble
             // at a server that began alone, and that no removal has left alone.
@@ -71,7 +72,7 @@ impl Situation {
 
     /// Records the applied state of a running server, and the last entry and the newest members in its log.
     pub fn runs(&mut self, state: &State, last: EntryId, members: &Configuration, has_leader: bool) {
-        self.phase = Phase::Running;
+        self.phase = StartPhase::Running;
         // This runs in every turn of a server, and a clone allocates.
         if self.members != *members {
             self.members.clone_from(members);
@@ -158,18 +159,19 @@ impl Situation {
 
     /// Whether replicas may connect. A server without a list only answers probes.
     pub(crate) fn accepts_replicas(&self) -> bool {
-        self.list.is_some() && self.phase != Phase::Checking
+        self.list.is_some() && self.phase != StartPhase::Checking
     }
 
     /// Whether the server has a leader, every listed server is a member, and none was left behind.
     pub(crate) fn is_complete(&self) -> bool {
-        let are_members = |list: &Config| Roster::new(&list.servers, false).missing(&self.members).is_empty();
+        let are_members =
+            |list: &EnsembleConfig| Roster::new(&list.servers, false).missing(&self.members).is_empty();
         self.has_leader && self.list.as_ref().is_none_or(are_members) && self.left_behind().next().is_none()
     }
 
     /// Whether the server would form an ensemble by itself if its directory were empty.
     pub(crate) fn is_listed_alone(&self) -> bool {
-        self.list.as_ref().is_none_or(Config::has_no_other_voter)
+        self.list.as_ref().is_none_or(EnsembleConfig::has_no_other_voter)
     }
 
     /// Whether the server has nothing to serve until others give it entries.

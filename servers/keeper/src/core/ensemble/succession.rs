@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 
 use quorumkv_mutants::mutant;
 
-use super::survey::Phase;
+use super::survey::StartPhase;
 use super::{Answer, Holdings, Lineage, Obstacle, Provenance, Situation, Survey, Verdict};
 
 impl Situation {
@@ -209,8 +209,9 @@ impl Situation {
     /// A sole voter needs nobody's vote, so only this rule keeps it from serving beside another ensemble.
     fn avoid_strangers(&self, survey: &Survey) -> Option<Verdict> {
         // Only its data may show that a server is newer.
-        if let Some((at, _)) = self.strangers(survey).find(|(_, it)| it.status.phase == Phase::Loading) {
-            return (self.phase == Phase::Checking).then(|| Verdict::Wait(Obstacle::Pending(at.clone())));
+        if let Some((at, _)) = self.strangers(survey).find(|(_, it)| it.status.phase == StartPhase::Loading) {
+            return (self.phase == StartPhase::Checking)
+                .then(|| Verdict::Wait(Obstacle::Pending(at.clone())));
         }
         let list = self.list.as_ref().filter(|_| self.is_sole_voter() && !self.has_stored_list)?;
         let gives_way = |Answer { status, .. }: &Answer| {
@@ -247,7 +248,7 @@ impl Situation {
         }
         // A start is an operator's decision. Later on, silence may be a partition.
         let is_gone = |at: &String| survey.closed.contains(at) || survey.answers.contains_key(at);
-        if self.phase == Phase::Running && !self.contacts().iter().all(is_gone) {
+        if self.phase == StartPhase::Running && !self.contacts().iter().all(is_gone) {
             return None;
         }
         let is_member = self.members.member(self.identity.node).is_some();

@@ -10,7 +10,7 @@ use super::{Introduction, Ledger, Lineage};
 /// How far a server has come since its start. The numbers are those on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(into = "u8", try_from = "u8")]
-pub(crate) enum Phase {
+pub(crate) enum StartPhase {
     /// It bootstraps, or reads its data.
     Loading = 1,
     /// It knows its data, and has not been cleared to use it.
@@ -22,7 +22,7 @@ pub(crate) enum Phase {
 /// The message that follows an [`Introduction`]. Its encoding has no room for further fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServerStatus {
-    pub(super) phase: Phase,
+    pub(super) phase: StartPhase,
     pub(super) lineage: Lineage,
     /// Whether the server is known to hold no entry.
     pub(super) is_empty: bool,
@@ -56,13 +56,13 @@ pub struct Survey {
     pub closed: BTreeSet<String>,
 }
 
-impl From<Phase> for u8 {
-    fn from(phase: Phase) -> Self {
+impl From<StartPhase> for u8 {
+    fn from(phase: StartPhase) -> Self {
         phase as Self
     }
 }
 
-impl TryFrom<u8> for Phase {
+impl TryFrom<u8> for StartPhase {
     type Error = &'static str;
 
     fn try_from(number: u8) -> Result<Self, Self::Error> {
@@ -82,7 +82,7 @@ impl Answer {
     }
 
     pub(super) const fn is_running(&self) -> bool {
-        matches!(self.status.phase, Phase::Running)
+        matches!(self.status.phase, StartPhase::Running)
     }
 }
 
@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_status_has_the_bytes_of_0_3_0() {
-        for (number, phase) in [(1, Phase::Loading), (2, Phase::Checking), (3, Phase::Running)] {
+        for (number, phase) in [(1, StartPhase::Loading), (2, StartPhase::Checking), (3, StartPhase::Running)]
+        {
             let bytes = [number, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0];
             let status: ServerStatus = postcard::from_bytes(&bytes).unwrap();
             assert_eq!((status.phase, status.has_leader), (phase, true));

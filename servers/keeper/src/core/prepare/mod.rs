@@ -62,7 +62,7 @@ pub(crate) struct Rejection {
 
 /// The transaction of a change.
 #[derive(Clone, Copy)]
-struct TxnContext {
+struct PendingTxn {
     zxid: i64,
     now_ms: i64,
 }
@@ -82,7 +82,7 @@ impl PendingChanges {
         now_ms: i64,
     ) -> Result<Change, Rejection> {
         self.check_order(tree, zxid);
-        let at = TxnContext { zxid, now_ms };
+        let at = PendingTxn { zxid, now_ms };
         let change = match write {
             Write::Create(create) => self.create(tree, create, caller, at),
             Write::Delete(delete) => self.delete(tree, delete, caller, at),

@@ -1,6 +1,6 @@
 //! Prepares a `multi`: all of its operations succeed, or none.
 
-use super::{Caller, PendingChanges, Rejection, TxnContext};
+use super::{Caller, PendingChanges, PendingTxn, Rejection};
 use crate::core::tree::Tree;
 use crate::core::txn::Change;
 use crate::wire::{ErrorCode, MAX_PACKET, MultiOp};
@@ -15,7 +15,7 @@ impl PendingChanges {
         tree: &Tree,
         ops: Vec<MultiOp>,
         caller: &Caller<'_>,
-        at: TxnContext,
+        at: PendingTxn,
     ) -> Result<Change, Rejection> {
         let count = ops.len();
         let (mut changes, mut acl_bytes) = (Vec::with_capacity(count), 0);

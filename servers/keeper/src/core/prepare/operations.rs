@@ -4,11 +4,11 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use super::pending::NodeState;
-use super::{Caller, PendingChanges, TxnContext};
+use super::{Caller, PendingChanges, PendingTxn};
 use crate::core::CONFIG_VERSION;
 use crate::core::acl;
 use crate::core::tree::Tree;
-use crate::core::txn::{Change, Owner};
+use crate::core::txn::{Change, ZnodeOwner};
 use crate::wire::path;
 use crate::wire::{Acl, Check, Create, CreateKind, Delete, ErrorCode, SetAcl, SetData, permission};
 
@@ -24,14 +24,14 @@ impl PendingChanges {
         tree: &Tree,
         create: Create,
         caller: &Caller<'_>,
-        at: TxnContext,
+        at: PendingTxn,
     ) -> Result<Change, ErrorCode> {
         let Create { mut path, data, acl, kind, sequential, with_stat: _ } = create;
         let owner = match kind {
-            CreateKind::Persistent => Owner::Nobody,
-            CreateKind::Ephemeral => Owner::Session(caller.session),
-            CreateKind::Container => Owner::Container,
-            CreateKind::Ttl(ttl @ 1..=MAX_TTL_MS) => Owner::Ttl(ttl),
+            CreateKind::Persistent => ZnodeOwner::Nobody,
+            CreateKind::Ephemeral => ZnodeOwner::Session(caller.session),
+            CreateKind::Container => ZnodeOwner::Container,
+            CreateKind::Ttl(ttl @ 1..=MAX_TTL_MS) => ZnodeOwner::Ttl(ttl),
             CreateKind::Ttl(_) | CreateKind::Unknown => return Err(ErrorCode::BadArguments),
         };
         self.check_session(caller)?;
@@ -48,7 +48,7 @@ impl PendingChanges {
         if self.exists(tree, &path) {
             return Err(ErrorCode::NodeExists);
         }
-        if matches!(parent.owner, Owner::Session(_)) {
+        if matches!(parent.owner, ZnodeOwner::Session(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         check_free_space(caller)?;
@@ -76,7 +76,7 @@ impl PendingChanges {
         tree: &Tree,
         delete: Delete,
         caller: &Caller<'_>,
-        at: TxnContext,
+        at: PendingTxn,
     ) -> Result<Change, ErrorCode> {
         let Delete { path, version } = delete;
         self.check_session(caller)?;
@@ -109,7 +109,7 @@ impl PendingChanges {
         tree: &Tree,
         set: SetData,
         caller: &Caller<'_>,
-        at: TxnContext,
+        at: PendingTxn,
     ) -> Result<Change, ErrorCode> {
         let SetData { path, data, version } = set;
         self.check_session(caller)?;
@@ -134,7 +134,7 @@ impl PendingChanges {
         tree: &Tree,
         set: SetAcl,
         caller: &Caller<'_>,
-        at: TxnContext,
+        at: PendingTxn,
     ) -> Result<Change, ErrorCode> {
         let SetAcl { path, acl, version } = set;
         self.check_session(caller)?;

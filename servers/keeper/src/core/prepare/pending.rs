@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use crate::core::tree::{Node, Tree};
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::wire::Acl;
 
 /// The effects of transactions that are logged but not applied yet.
@@ -12,7 +12,7 @@ use crate::wire::Acl;
 pub(crate) struct PendingChanges {
     /// Znodes as they will be after the last of these transactions. The map is never iterated, so its order
     /// cannot affect determinism.
-    records: HashMap<Arc<str>, Record>,
+    records: HashMap<Arc<str>, PendingNode>,
     /// The transaction that wrote each record, in order.
     queue: VecDeque<(i64, Arc<str>)>,
     /// The owner and the path of each ephemeral znode in `records`.
@@ -24,7 +24,7 @@ pub(crate) struct PendingChanges {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Record {
+struct PendingNode {
     /// The last transaction that changes the znode.
     zxid: i64,
     /// The znode after it; `None` if it is deleted.
@@ -34,7 +34,7 @@ struct Record {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Undo {
     queued: usize,
-    records: Vec<(Arc<str>, Option<Record>)>,
+    records: Vec<(Arc<str>, Option<PendingNode>)>,
 }
 
 /// The zxid that creates a znode, and the znode's path.
@@ -44,7 +44,7 @@ pub(super) type Created<'a> = (i64, &'a Arc<str>);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct NodeState {
     pub(super) acl: Arc<[Acl]>,
-    pub(super) owner: Owner,
+    pub(super) owner: ZnodeOwner,
     pub(super) mtime: i64,
     pub(super) version: i32,
     pub(super) aversion: i32,
@@ -112,17 +112,17 @@ impl PendingChanges {
 
     /// Records the future state of a znode.
     pub(super) fn put(&mut self, zxid: i64, path: Arc<str>, state: Option<NodeState>) {
-        let before = self.replace(&path, Some(Record { zxid, state }));
+        let before = self.replace(&path, Some(PendingNode { zxid, state }));
         if let Some(undo) = &mut self.undo {
             undo.records.push((Arc::clone(&path), before));
         }
         self.queue.push_back((zxid, path));
     }
 
-    fn replace(&mut self, path: &Arc<str>, record: Option<Record>) -> Option<Record> {
-        let owner = |record: &Record| match record.state.as_ref()?.owner {
-            Owner::Session(session) => Some(session),
-            Owner::Nobody | Owner::Container | Owner::Ttl(_) => None,
+    fn replace(&mut self, path: &Arc<str>, record: Option<PendingNode>) -> Option<PendingNode> {
+        let owner = |record: &PendingNode| match record.state.as_ref()?.owner {
+            ZnodeOwner::Session(session) => Some(session),
+            ZnodeOwner::Nobody | ZnodeOwner::Container | ZnodeOwner::Ttl(_) => None,
         };
         let new_owner = record.as_ref().and_then(owner);
         let before = match record {
@@ -180,7 +180,7 @@ impl PendingChanges {
     ) -> (Vec<Created<'a>>, Vec<Created<'a>>) {
         let is_its_own = |path: &str| {
             let state = self.records.get(path).map(|record| record.state.as_ref());
-            state.is_none_or(|state| state.is_some_and(|state| state.owner == Owner::Session(session)))
+            state.is_none_or(|state| state.is_some_and(|state| state.owner == ZnodeOwner::Session(session)))
         };
         let applied = tree
             .shared_ephemerals_of(session)
@@ -191,7 +191,9 @@ impl PendingChanges {
             .ephemerals
             .range((session, Arc::from(""))..)
             .take_while(|(owner, _)| *owner == session)
-            .filter(|(_, path)| tree.get(path).is_none_or(|node| node.owner() != Owner::Session(session)))
+            .filter(|(_, path)| {
+                tree.get(path).is_none_or(|node| node.owner() != ZnodeOwner::Session(session))
+            })
             .filter_map(|(_, path)| Some((self.records.get(path)?.zxid, path)))
             .collect();
         pending.sort_by_key(|(zxid, _)| *zxid);

@@ -18,7 +18,7 @@ use crate::wire::{
 
 /// An event at a server.
 #[derive(Clone, Debug)]
-enum Step {
+enum ModelStep {
     Write {
         session: i64,
         write: Write,
@@ -94,14 +94,14 @@ fn writes() -> impl Strategy<Value = Write> {
     ]
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<ModelStep>> {
     let step = prop_oneof![
-        30 => (1..4_i64, writes()).prop_map(|(session, write)| Step::Write { session, write }),
-        1 => (1..4_i64).prop_map(Step::Close),
-        2 => (1..4_i64).prop_map(Step::Open),
-        3 => paths().prop_map(Step::Reap),
-        3 => (1..20_i64).prop_map(Step::Time),
-        5 => Just(Step::Flush),
+        30 => (1..4_i64, writes()).prop_map(|(session, write)| ModelStep::Write { session, write }),
+        1 => (1..4_i64).prop_map(ModelStep::Close),
+        2 => (1..4_i64).prop_map(ModelStep::Open),
+        3 => paths().prop_map(ModelStep::Reap),
+        3 => (1..20_i64).prop_map(ModelStep::Time),
+        5 => Just(ModelStep::Flush),
     ];
     prop::collection::vec(step, 1..80)
 }
@@ -121,14 +121,14 @@ fn world() -> World {
 }
 
 /// The result of a step, unless a server would never take it.
-fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Result<Change, Rejection>> {
+fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &ModelStep) -> Option<Result<Change, Rejection>> {
     match step {
-        Step::Write { session, write } if open.contains(session) => {
+        ModelStep::Write { session, write } if open.contains(session) => {
             let ids = [Id::new("ip", "127.0.0.1"), Id::new("digest", format!("user{session}:hash"))];
             let ids = if *session == 3 { &ids[..1] } else { &ids };
             Some(world.prepare(*session, ids, write.clone()))
         }
-        Step::Close(session) if open.remove(session) => {
+        ModelStep::Close(session) if open.remove(session) => {
             // Pending znodes are deleted last within a bucket, so only the order depends on what was
             // applied already.
             let Change::CloseSession { mut ephemerals } = world.close(*session) else {
@@ -137,17 +137,17 @@ fn take(world: &mut World, open: &mut BTreeSet<i64>, step: &Step) -> Option<Resu
             ephemerals.sort();
             Some(Ok(Change::CloseSession { ephemerals }))
         }
-        Step::Open(session) if open.insert(*session) => {
+        ModelStep::Open(session) if open.insert(*session) => {
             apply(world, &mut BTreeMap::new());
             world.wait(*session, Change::CreateSession { timeout_ms: 1000, password: [1; 16] });
             None
         }
-        Step::Reap(path) => world.reap(path).map(Ok),
-        Step::Time(ms) => {
+        ModelStep::Reap(path) => world.reap(path).map(Ok),
+        ModelStep::Time(ms) => {
             world.now_ms += ms;
             None
         }
-        Step::Write { .. } | Step::Close(_) | Step::Open(_) | Step::Flush => None,
+        ModelStep::Write { .. } | ModelStep::Close(_) | ModelStep::Open(_) | ModelStep::Flush => None,
     }
 }
 
@@ -203,7 +203,7 @@ proptest! {
             prop_assert_eq!(take(&mut eager, &mut open, step), take(&mut lazy, &mut open_too, step));
             apply(&mut eager, &mut creations);
             check(&eager.tree, &creations);
-            if matches!(step, Step::Flush) {
+            if matches!(step, ModelStep::Flush) {
                 apply(&mut lazy, &mut BTreeMap::new());
                 prop_assert_eq!(&eager.tree, &lazy.tree);
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::tests::{World, create};
-use crate::core::txn::{Change, Owner};
+use crate::core::txn::{Change, ZnodeOwner};
 use crate::wire::{Create, CreateKind, Delete, ErrorCode, SetData, Write};
 
 fn create_as(path: &str, kind: CreateKind) -> Write {
@@ -127,7 +127,7 @@ fn a_ttl_znode_is_reaped_if_it_is_not_modified_in_time() {
     world.prepare(1, &[], create_as("/u", CreateKind::Ttl(0xff_ffff_ffff))).expect("the path is free");
     world.flush();
     let node = world.tree.get("/t").expect("it exists");
-    assert_eq!((node.owner(), node.stat().ephemeral_owner), (Owner::Ttl(100), 0));
+    assert_eq!((node.owner(), node.stat().ephemeral_owner), (ZnodeOwner::Ttl(100), 0));
     assert_eq!(world.tree.idle(1100, 9), [""; 0], "the TTL is not exceeded yet");
     assert_eq!(world.tree.idle(1101, 9), ["/t"]);
     assert_eq!(world.tree.idle(1101, 0), [""; 0]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::PendingChanges;
 use super::pending::Created;
 use crate::core::tree::Tree;
-use crate::core::txn::{Change, Owner};
+use crate::core::txn::{Change, ZnodeOwner};
 use crate::wire::path;
 
 /// The maximum total length of the paths that one transaction deletes when a session closes. This is below
@@ -48,9 +48,9 @@ impl PendingChanges {
         self.check_order(tree, zxid);
         let (key, state) = self.lookup(tree, path)?;
         let is_due = match state.owner {
-            Owner::Container => state.creations != 0,
-            Owner::Ttl(ttl) => state.mtime.saturating_add(ttl) < now_ms,
-            Owner::Nobody | Owner::Session(_) => false,
+            ZnodeOwner::Container => state.creations != 0,
+            ZnodeOwner::Ttl(ttl) => state.mtime.saturating_add(ttl) < now_ms,
+            ZnodeOwner::Nobody | ZnodeOwner::Session(_) => false,
         };
         if !is_due || state.children > 0 {
             return None;

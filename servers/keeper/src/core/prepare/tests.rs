@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Caller, PendingChanges, Rejection};
 use crate::core::acl::digest;
 use crate::core::tree::Tree;
-use crate::core::txn::{ApplyResult, Change, Event, Outcome, Owner, Txn};
+use crate::core::txn::{ApplyResult, Change, Outcome, Txn, WatchEvent, ZnodeOwner};
 use crate::wire::path;
 use crate::wire::{
     Acl, Check, Create, CreateKind, Delete, ErrorCode, EventKind, Id, MultiOp, RequestedAcl, SetAcl, SetData,
@@ -128,8 +128,8 @@ pub(super) fn requested_acl(permissions: i32, scheme: &str, id: &str) -> Vec<Req
     vec![Acl { permissions, id: Id::new(scheme, id) }.into()]
 }
 
-pub(super) fn event(kind: EventKind, path: &str) -> Event {
-    Event { kind, path: path.into(), acl: Acl::open().into() }
+pub(super) fn event(kind: EventKind, path: &str) -> WatchEvent {
+    WatchEvent { kind, path: path.into(), acl: Acl::open().into() }
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_sequence_number_wraps_around_as_in_java() {
         path: "/a/x".into(),
         data: None,
         acl: Acl::open().into(),
-        owner: Owner::Nobody,
+        owner: ZnodeOwner::Nobody,
         parent_creations: i32::MAX,
     };
     world.wait(1, change);

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Tree;
 use super::node::{Children, Node};
-use crate::core::txn::{ApplyResult, Change, Event, Outcome, Owner, Txn};
+use crate::core::txn::{ApplyResult, Change, Outcome, Txn, WatchEvent, ZnodeOwner};
 use crate::wire::path;
 use crate::wire::{Acl, EventKind};
 
@@ -42,7 +42,7 @@ impl Tree {
         ApplyResult { outcome, events }
     }
 
-    fn change(&mut self, change: &Change, at: TxnContext, events: &mut Vec<Event>) -> Outcome {
+    fn change(&mut self, change: &Change, at: TxnContext, events: &mut Vec<WatchEvent>) -> Outcome {
         match change {
             Change::CreateSession { timeout_ms, password } => {
                 let session = super::Session { timeout_ms: *timeout_ms, password: *password };
@@ -86,10 +86,10 @@ impl Tree {
         path: &Arc<str>,
         data: Option<Bytes>,
         acl: &Arc<[Acl]>,
-        owner: Owner,
+        owner: ZnodeOwner,
         parent_creations: i32,
         at: TxnContext,
-        events: &mut Vec<Event>,
+        events: &mut Vec<WatchEvent>,
     ) -> Outcome {
         let Some(parent_path) = path::parent(path) else { return Outcome::Done };
         let (key, before) = match self.nodes.get_key_value(path) {
@@ -103,7 +103,7 @@ impl Tree {
         parent.children.insert(Arc::clone(&key));
         parent.creations = parent_creations;
         parent.pzxid = at.zxid;
-        if parent.owner == Owner::Container {
+        if parent.owner == ZnodeOwner::Container {
             self.idle_containers.remove(parent_path);
         }
         let (path_of_parent, parent_acl) = (Arc::clone(parent_key), Arc::clone(&parent.acl));
@@ -116,16 +116,16 @@ impl Tree {
         self.insert(&key, node);
         self.count_stats(path);
         self.account(path, i64::from(before.is_none()), before.map_or(0, |before| before.data_len()), bytes);
-        events.push(Event { kind: EventKind::Created, path: Arc::clone(&key), acl: node_acl });
-        events.push(Event { kind: EventKind::ChildrenChanged, path: path_of_parent, acl: parent_acl });
+        events.push(WatchEvent { kind: EventKind::Created, path: Arc::clone(&key), acl: node_acl });
+        events.push(WatchEvent { kind: EventKind::ChildrenChanged, path: path_of_parent, acl: parent_acl });
         Outcome::Created { path: key, stat }
     }
 
-    fn delete(&mut self, path: &str, at: TxnContext, events: &mut Vec<Event>) {
+    fn delete(&mut self, path: &str, at: TxnContext, events: &mut Vec<WatchEvent>) {
         let Some((key, node)) = self.nodes.remove_with_key(path) else { return };
         self.unindex(&key, &node);
         self.account(path, -1, node.data_len(), 0);
-        events.push(Event { kind: EventKind::Deleted, path: key, acl: Arc::clone(&node.acl) });
+        events.push(WatchEvent { kind: EventKind::Deleted, path: key, acl: Arc::clone(&node.acl) });
 
         let Some(parent_path) = path::parent(path) else { return };
         let Some((parent_key, parent)) = self.nodes.get_key_value_mut(parent_path) else { return };
@@ -136,7 +136,7 @@ impl Tree {
             self.idle_containers.insert(Arc::clone(parent_key));
         }
         let (path, acl) = (Arc::clone(parent_key), Arc::clone(&parent.acl));
-        events.push(Event { kind: EventKind::ChildrenChanged, path, acl });
+        events.push(WatchEvent { kind: EventKind::ChildrenChanged, path, acl });
     }
 
     fn set_data(
@@ -145,7 +145,7 @@ impl Tree {
         data: Option<Bytes>,
         version: i32,
         at: TxnContext,
-        events: &mut Vec<Event>,
+        events: &mut Vec<WatchEvent>,
     ) -> Outcome {
         let Some((key, node)) = self.nodes.get_key_value_mut(path) else { return Outcome::Done };
         let node = Arc::make_mut(node);
@@ -163,7 +163,7 @@ impl Tree {
         self.data_bytes = self.data_bytes - bytes_before as u64 + bytes as u64;
         self.change_sums(path, bytes_before, bytes);
         self.account(path, 0, bytes_before, bytes);
-        events.push(Event { kind: EventKind::DataChanged, path: key, acl });
+        events.push(WatchEvent { kind: EventKind::DataChanged, path: key, acl });
         Outcome::Stat(stat)
     }
 

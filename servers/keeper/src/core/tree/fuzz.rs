@@ -5,7 +5,7 @@ use quorumkv_fuzzing::{Case, fuzz, peak_of, texts};
 
 use super::quota::Stats;
 use super::{Session, Tree};
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::wire::{Acl, Id};
 
 /// Trees that cover every feature.
@@ -23,13 +23,13 @@ pub(crate) fn samples() -> Vec<Tree> {
     }
     let acl = |id: &str| [Acl { permissions: 31, id: Id::new("digest", id) }].into();
     let znodes = [
-        ("/a", Some("data"), Owner::Nobody),
-        ("/a/e", None, Owner::Session(5)),
-        ("/c", Some(""), Owner::Container),
-        ("/c/t", Some("x"), Owner::Ttl(5000)),
-        ("/zookeeper/quota/a", Some(""), Owner::Nobody),
-        ("/zookeeper/quota/a/zookeeper_limits", Some("count=3,bytes=-1"), Owner::Nobody),
-        ("/zookeeper/quota/a/zookeeper_stats", Some("count=1,bytes=4"), Owner::Nobody),
+        ("/a", Some("data"), ZnodeOwner::Nobody),
+        ("/a/e", None, ZnodeOwner::Session(5)),
+        ("/c", Some(""), ZnodeOwner::Container),
+        ("/c/t", Some("x"), ZnodeOwner::Ttl(5000)),
+        ("/zookeeper/quota/a", Some(""), ZnodeOwner::Nobody),
+        ("/zookeeper/quota/a/zookeeper_limits", Some("count=3,bytes=-1"), ZnodeOwner::Nobody),
+        ("/zookeeper/quota/a/zookeeper_stats", Some("count=1,bytes=4"), ZnodeOwner::Nobody),
     ];
     for (path, data, owner) in znodes {
         let data = data.map(Bytes::from);

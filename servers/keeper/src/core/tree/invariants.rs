@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::sums::{MAX_SEGMENT, Sum};
 use super::{Tree, path};
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::wire::Acl;
 
 impl Tree {
@@ -25,12 +25,12 @@ impl Tree {
             assert!(Arc::ptr_eq(known, &node.acl), "{path} shares its ACL with all that have an equal one");
             data_bytes += path.len() + node.data().map_or(0, bytes::Bytes::len);
             match node.owner {
-                Owner::Session(session) => ephemerals.push((session, Arc::clone(path))),
-                Owner::Ttl(ttl) => deadlines.push((node.mtime.saturating_add(ttl), Arc::clone(path))),
-                Owner::Container if node.creations != 0 && node.children.len() == 0 => {
+                ZnodeOwner::Session(session) => ephemerals.push((session, Arc::clone(path))),
+                ZnodeOwner::Ttl(ttl) => deadlines.push((node.mtime.saturating_add(ttl), Arc::clone(path))),
+                ZnodeOwner::Container if node.creations != 0 && node.children.len() == 0 => {
                     idle.push(Arc::clone(path));
                 }
-                Owner::Nobody | Owner::Container => {}
+                ZnodeOwner::Nobody | ZnodeOwner::Container => {}
             }
             if let Some(root) = super::quota::root_of_limits(path) {
                 quotas.push(Arc::from(root));

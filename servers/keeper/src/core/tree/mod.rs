@@ -30,7 +30,7 @@ pub use snapshot::DecodeError;
 pub(crate) use transfer::Export;
 
 use self::sums::{Sum, Sums};
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::wire::path;
 use crate::wire::{Acl, Id, permission};
 
@@ -107,8 +107,10 @@ impl Tree {
         } else {
             (Acl::open(), 0)
         };
-        let node =
-            Node { aversion, ..Node::new(Some(Bytes::new()), self.intern(&acl.into()), Owner::Nobody, 0, 0) };
+        let node = Node {
+            aversion,
+            ..Node::new(Some(Bytes::new()), self.intern(&acl.into()), ZnodeOwner::Nobody, 0, 0)
+        };
         let key: Arc<str> = Arc::from(path);
         if let Some(parent) = path::parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
             Arc::make_mut(parent).children.insert(Arc::clone(&key));
@@ -223,7 +225,7 @@ impl Tree {
     /// Adds a znode to the indexes.
     fn index(&mut self, path: &Arc<str>, node: &Node) {
         self.data_bytes += bytes_of(path, node);
-        if let Owner::Session(session) = node.owner {
+        if let ZnodeOwner::Session(session) = node.owner {
             self.ephemerals.insert((session, Arc::clone(path)));
         }
         if let Some(deadline) = node.deadline() {
@@ -242,7 +244,7 @@ impl Tree {
         self.remove_from_sums(path, Sum::of(node));
         self.data_bytes -= bytes_of(path, node);
         self.release(&node.acl);
-        if let Owner::Session(session) = node.owner {
+        if let ZnodeOwner::Session(session) = node.owner {
             self.ephemerals.remove(&(session, Arc::clone(path)));
         }
         if let Some(deadline) = node.deadline() {

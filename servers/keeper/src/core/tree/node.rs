@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use imbl::ordset;
 
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::wire::path;
 use crate::wire::{Acl, Stat};
 
@@ -20,7 +20,7 @@ pub struct Node {
     /// Shared with all znodes that have an equal one.
     pub(crate) acl: Arc<[Acl]>,
     pub(crate) children: Children,
-    pub(crate) owner: Owner,
+    pub(crate) owner: ZnodeOwner,
     pub(crate) czxid: i64,
     pub(crate) mzxid: i64,
     pub(crate) pzxid: i64,
@@ -36,7 +36,7 @@ impl Node {
     pub(crate) const fn new(
         data: Option<Bytes>,
         acl: Arc<[Acl]>,
-        owner: Owner,
+        owner: ZnodeOwner,
         zxid: i64,
         time_ms: i64,
     ) -> Self {
@@ -74,7 +74,7 @@ impl Node {
 
     /// Its kind.
     #[must_use]
-    pub const fn owner(&self) -> Owner {
+    pub const fn owner(&self) -> ZnodeOwner {
         self.owner
     }
 
@@ -114,8 +114,8 @@ impl Node {
             cversion: self.creations.wrapping_mul(2).wrapping_sub(num_children),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {
-                Owner::Session(session) => session,
-                Owner::Nobody | Owner::Container | Owner::Ttl(_) => 0,
+                ZnodeOwner::Session(session) => session,
+                ZnodeOwner::Nobody | ZnodeOwner::Container | ZnodeOwner::Ttl(_) => 0,
             },
             data_length: i32::try_from(self.data_len()).expect("data fits into 31 bits"),
             num_children,
@@ -125,14 +125,14 @@ impl Node {
 
     /// Whether it is a container that has lost all its children.
     pub(super) fn is_idle_container(&self) -> bool {
-        self.owner == Owner::Container && self.creations != 0 && self.children.len() == 0
+        self.owner == ZnodeOwner::Container && self.creations != 0 && self.children.len() == 0
     }
 
     /// When it expires, if it is a TTL znode.
     pub(super) const fn deadline(&self) -> Option<i64> {
         match self.owner {
-            Owner::Ttl(ttl) => Some(self.mtime.saturating_add(ttl)),
-            Owner::Nobody | Owner::Session(_) | Owner::Container => None,
+            ZnodeOwner::Ttl(ttl) => Some(self.mtime.saturating_add(ttl)),
+            ZnodeOwner::Nobody | ZnodeOwner::Session(_) | ZnodeOwner::Container => None,
         }
     }
 }

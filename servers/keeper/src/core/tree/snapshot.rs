@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use super::node::{Children, Node};
 use super::{Session, Tree};
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::wire::path;
 use crate::wire::{Acl, Id};
 
@@ -81,7 +81,7 @@ impl Tree {
     /// The bytes are not exactly as [`Self::encode`] writes them, or `input` fails. Lengths are not trusted:
     /// this allocates little more than the bytes that it reads.
     pub fn decode(input: &mut impl Read) -> Result<Self, DecodeError> {
-        let mut reader = Reader { input };
+        let mut reader = SnapshotReader { input };
         let mut tree = Self::empty();
         match reader.byte()? {
             VERSION => {}
@@ -179,13 +179,13 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 pub(super) fn put_node(out: &mut Vec<u8>, path: &str, node: &Node, acls: &[Arc<[Acl]>]) {
     put_bytes(out, path.as_bytes());
     match node.owner {
-        Owner::Nobody => out.push(0),
-        Owner::Session(session) => {
+        ZnodeOwner::Nobody => out.push(0),
+        ZnodeOwner::Session(session) => {
             out.push(1);
             put_signed(out, session);
         }
-        Owner::Container => out.push(2),
-        Owner::Ttl(ttl) => {
+        ZnodeOwner::Container => out.push(2),
+        ZnodeOwner::Ttl(ttl) => {
             out.push(3);
             put_signed(out, ttl);
         }
@@ -206,11 +206,11 @@ pub(super) fn put_node(out: &mut Vec<u8>, path: &str, node: &Node, acls: &[Arc<[
     }
 }
 
-struct Reader<'a, R> {
+struct SnapshotReader<'a, R> {
     input: &'a mut R,
 }
 
-impl<R: Read> Reader<'_, R> {
+impl<R: Read> SnapshotReader<'_, R> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         self.input.read_exact(&mut array)?;
@@ -275,10 +275,10 @@ impl<R: Read> Reader<'_, R> {
 
     fn node(&mut self, acls: &[Arc<[Acl]>]) -> Result<Node, DecodeError> {
         let owner = match self.byte()? {
-            0 => Owner::Nobody,
-            1 => Owner::Session(self.signed()?),
-            2 => Owner::Container,
-            3 => Owner::Ttl(self.signed()?),
+            0 => ZnodeOwner::Nobody,
+            1 => ZnodeOwner::Session(self.signed()?),
+            2 => ZnodeOwner::Container,
+            3 => ZnodeOwner::Ttl(self.signed()?),
             _ => return Err(DecodeError::Damaged("a znode is of an unknown kind")),
         };
         let data = match self.byte()? {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::{DecodeError, Tree};
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::wire::{Acl, Id, Stat};
 
 struct World(Tree);
@@ -21,7 +21,7 @@ impl World {
         self.0.apply(&Txn { zxid, session, time_ms: zxid, change });
     }
 
-    fn create_as(&mut self, path: &str, data: Option<&'static str>, owner: Owner) {
+    fn create_as(&mut self, path: &str, data: Option<&'static str>, owner: ZnodeOwner) {
         let parent_creations = crate::wire::path::parent(path)
             .and_then(|parent| self.0.get(parent))
             .map(|node| node.creations + 1);
@@ -34,7 +34,7 @@ impl World {
     }
 
     fn create(&mut self, path: &str, data: &'static str) {
-        self.create_as(path, Some(data), Owner::Nobody);
+        self.create_as(path, Some(data), ZnodeOwner::Nobody);
     }
 
     fn set(&mut self, path: &str, data: &'static str) {
@@ -202,11 +202,11 @@ fn sample() -> Tree {
     for session in [7, -7] {
         world.apply(session, Change::CreateSession { timeout_ms: 4000, password: [7; 16] });
     }
-    world.create_as("/null", None, Owner::Nobody);
-    world.create_as("/e", Some("ephemeral"), Owner::Session(-7));
-    world.create_as("/c", Some(""), Owner::Container);
-    world.create_as("/c/é", Some("child"), Owner::Ttl(0xff_ffff_ffff));
-    world.create_as("/idle", Some(""), Owner::Container);
+    world.create_as("/null", None, ZnodeOwner::Nobody);
+    world.create_as("/e", Some("ephemeral"), ZnodeOwner::Session(-7));
+    world.create_as("/c", Some(""), ZnodeOwner::Container);
+    world.create_as("/c/é", Some("child"), ZnodeOwner::Ttl(0xff_ffff_ffff));
+    world.create_as("/idle", Some(""), ZnodeOwner::Container);
     world.create("/idle/gone", "");
     world.delete("/idle/gone");
     world.create("/zookeeper/quota/c", "");

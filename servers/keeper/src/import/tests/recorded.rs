@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use crate::core::txn::Owner;
+use crate::core::txn::ZnodeOwner;
 use crate::import::files::{self, Files};
 use crate::import::log::{LogReader, Record};
 use crate::import::recover::recover;
@@ -30,7 +30,7 @@ fn each_version_gives_its_znodes_and_passwords_from_a_snapshot_and_from_the_log(
             assert_eq!((node("").creations(), &*node("").acl()[0].id.scheme), (5, "digest"));
             assert_eq!(
                 (node("/container").owner(), node("/ttl").owner()),
-                (Owner::Container, Owner::Ttl(3000))
+                (ZnodeOwner::Container, ZnodeOwner::Ttl(3000))
             );
             let session = tree.session(node("/held").stat().ephemeral_owner).expect("it is alive");
             assert_eq!(node("/held").data.as_deref(), Some(&session.password[..]));

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
 
 use crate::core::tree::Tree;
-use crate::core::txn::{Change, Owner, Txn};
+use crate::core::txn::{Change, Txn, ZnodeOwner};
 use crate::import::snapshot::Compression;
 use crate::import::{log, owner, password, snappy, snapshot, txn};
 use crate::wire::jute::Encoder;
@@ -114,10 +114,14 @@ fn put_change(out: &mut Encoder<'_>, change: &Change) {
         Change::Create { path, data, acl, owner, parent_creations } => {
             let common = jute(|out| _ = put_acl(out.string(path).buffer(data.as_deref()), acl));
             match owner {
-                Owner::Nobody => out.int(op::CREATE).raw(&common).boolean(false).int(*parent_creations),
-                Owner::Session(_) => out.int(op::CREATE2).raw(&common).boolean(true).int(*parent_creations),
-                Owner::Container => out.int(op::CREATE_CONTAINER).raw(&common).int(*parent_creations),
-                Owner::Ttl(ttl) => out.int(op::CREATE_TTL).raw(&common).int(*parent_creations).long(*ttl),
+                ZnodeOwner::Nobody => out.int(op::CREATE).raw(&common).boolean(false).int(*parent_creations),
+                ZnodeOwner::Session(_) => {
+                    out.int(op::CREATE2).raw(&common).boolean(true).int(*parent_creations)
+                }
+                ZnodeOwner::Container => out.int(op::CREATE_CONTAINER).raw(&common).int(*parent_creations),
+                ZnodeOwner::Ttl(ttl) => {
+                    out.int(op::CREATE_TTL).raw(&common).int(*parent_creations).long(*ttl)
+                }
             }
         }
         Change::Delete { path } => out.int(op::DELETE).string(path),
@@ -154,7 +158,7 @@ fn random_change(rng: &mut Rng, tree: &Tree) -> Change {
     let data = rng.bool().then(|| Bytes::from(vec![log::END_OF_RECORD; rng.usize(..4)]));
     let acl = [Acl { permissions: rng.i32(1..32), id: Id::anyone() }].into();
     let parent = path::parent(&path).and_then(|parent| tree.get(parent));
-    match (tree.get(&path), parent.filter(|it| it.owner != Owner::Session(SESSION)), rng.usize(..9)) {
+    match (tree.get(&path), parent.filter(|it| it.owner != ZnodeOwner::Session(SESSION)), rng.usize(..9)) {
         (_, _, 0) => {
             Change::CloseSession { ephemerals: tree.shared_ephemerals_of(SESSION).cloned().collect() }
         }
@@ -162,7 +166,12 @@ fn random_change(rng: &mut Rng, tree: &Tree) -> Change {
         (Some(node), _, 3..) if node.children().len() == 0 => Change::Multi(vec![Change::Delete { path }]),
         (Some(node), _, _) => Change::SetData { path, data, version: node.version + 1 },
         (None, Some(parent), kind) => {
-            let owner = [Owner::Nobody, Owner::Session(SESSION), Owner::Container, Owner::Ttl(77)][kind % 4];
+            let owner = [
+                ZnodeOwner::Nobody,
+                ZnodeOwner::Session(SESSION),
+                ZnodeOwner::Container,
+                ZnodeOwner::Ttl(77),
+            ][kind % 4];
             Change::Create { path, data, acl, owner, parent_creations: parent.creations + 1 }
         }
         (None, None, _) => Change::Check,

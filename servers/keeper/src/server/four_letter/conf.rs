@@ -1,12 +1,12 @@
 //! The response to `conf`.
 
-use super::{Settings, system};
+use super::{ConfValues, system};
 use crate::core::Keeper;
 use crate::core::ensemble::Address;
 
-pub(super) fn configuration(settings: &Settings, keeper: &Keeper) -> String {
+pub(super) fn configuration(settings: &ConfValues, keeper: &Keeper) -> String {
     let secure_port = settings.secure.map_or(-1, |address| i32::from(address.port()));
-    let Settings { snapshots, log, ensemble, .. } = settings;
+    let ConfValues { snapshots, log, ensemble, .. } = settings;
     let own = ensemble.as_ref().and_then(|ensemble| ensemble.servers.0.get(&ensemble.server));
     let server = own.map_or(0, |own| own.id);
     let text = format!(

@@ -11,7 +11,7 @@ fn decode_stream(
     chunks: &[u8],
     mut frames: Vec<Bytes>,
 ) -> (Vec<Bytes>, Result<usize, [u8; 4]>) {
-    let (mut decoder, mut rest) = (Decoder::default(), stream);
+    let (mut decoder, mut rest) = (PacketSplitter::default(), stream);
     let mut lengths = chunks.iter().cycle();
     let mut ended = Ok(());
     while !rest.is_empty() && ended.is_ok() {

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-use super::{Connection, Owner};
+use super::{ClientConnection, Owner};
 use crate::core::{ConnectionId, Effects, Input, Notice};
 use crate::server::outbox;
 
@@ -63,7 +63,7 @@ impl Owner {
         progress
     }
 
-    pub(super) fn warn_of_slow_client(slow: &Connection) {
+    pub(super) fn warn_of_slow_client(slow: &ClientConnection) {
         tracing::warn!(address = %slow.address, "closing connection: the client is too slow to read its replies");
     }
 

@@ -17,7 +17,7 @@ use crate::server::locator::ProbeResponse;
 
 /// An event for the owner.
 #[derive(Debug)]
-pub(in crate::server) enum Event {
+pub(in crate::server) enum ServerEvent {
     /// A new connection has sent its first packet.
     Opened {
         /// The client.

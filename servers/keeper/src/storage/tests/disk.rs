@@ -235,7 +235,7 @@ fn a_long_snapshot_is_aborted_when_the_disk_fills_up() {
             path: format!("/{zxid}").into(),
             data: Some(data.clone()),
             acl: crate::wire::Acl::open().into(),
-            owner: crate::core::txn::Owner::Nobody,
+            owner: crate::core::txn::ZnodeOwner::Nobody,
             parent_creations: 1,
         };
         tree.apply(&Txn { zxid, session: 0, time_ms: 0, change });

@@ -22,7 +22,7 @@ use quorumkv_replica::{LogRecord, PersistId};
 use super::recover::entry_at;
 use super::{Directory, DirectoryError, Faults, OpenError, Opened, Options, Storage, snapshot};
 use crate::core::state::State;
-use crate::core::txn::{Change, LoggedTxn, Owner, Txn};
+use crate::core::txn::{Change, LoggedTxn, Txn, ZnodeOwner};
 use crate::wire::Acl;
 
 /// Storage with a state to which everything durable is applied, as in a standalone server.
@@ -81,7 +81,7 @@ fn create(zxid: i64) -> Arc<Txn> {
             path: format!("/node-{zxid}").into(),
             data: Some(Bytes::from(vec![b'x'; 200])),
             acl: Acl::open().into(),
-            owner: Owner::Nobody,
+            owner: ZnodeOwner::Nobody,
             parent_creations: i32::try_from(zxid).expect("few"),
         },
     })

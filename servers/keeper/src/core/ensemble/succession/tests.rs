@@ -4,7 +4,7 @@ use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 
 use super::*;
-use crate::core::ensemble::{Config, Ensemble, Identity, InitialMember};
+use crate::core::ensemble::{Ensemble, EnsembleConfig, Identity, InitialMember};
 use crate::core::state::State;
 use crate::core::txn::{Change, LoggedTxn, Origin, Txn};
 
@@ -25,7 +25,7 @@ fn server(slot: u8, founders: &[u8], listed: &[u8], epoch: u64, zxid: i64) -> (S
     state.tree.apply(&Txn { zxid, session: 0, time_ms: 0, change });
     let identity = Identity { node: node(slot), ensemble: Some(ensemble), has_begun: true, has_log: true };
     let list: Vec<_> = listed.iter().map(|&it| format!("server.{it}={}:2", address(it))).collect();
-    let list = Config { server: slot, servers: list.join(" ").parse().expect("a list") };
+    let list = EnsembleConfig { server: slot, servers: list.join(" ").parse().expect("a list") };
     let (mut situation, holdings) =
         (Situation::new(identity, Provenance::default(), Some(list)), Holdings::new(state, &[]));
     situation.loaded(&holdings);
@@ -33,7 +33,7 @@ fn server(slot: u8, founders: &[u8], listed: &[u8], epoch: u64, zxid: i64) -> (S
 }
 
 fn seeing(other: &Situation) -> Survey {
-    let answer = Situation { phase: Phase::Running, ..other.clone() }.answer(&other.members);
+    let answer = Situation { phase: StartPhase::Running, ..other.clone() }.answer(&other.members);
     Survey { answers: [(address(answer.introduction.server), answer)].into(), ..Survey::default() }
 }
 
@@ -107,7 +107,7 @@ fn a_founder_without_entries_counts_towards_the_quorum_that_refuses_a_rescue() {
 
 #[test]
 fn neither_a_partition_nor_the_list_of_a_pod_shrinks_an_ensemble() {
-    let running = Situation { phase: Phase::Running, ..server(1, THREE, &[1], 1, 1).0 };
+    let running = Situation { phase: StartPhase::Running, ..server(1, THREE, &[1], 1, 1).0 };
     let closed =
         |slots: &[u8]| Survey { closed: slots.iter().copied().map(address).collect(), ..Survey::default() };
     assert!(!running.must_stop(&closed(&[2])));
