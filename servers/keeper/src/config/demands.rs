@@ -19,7 +19,7 @@ pub(super) fn check(properties: &mut Properties, security: &Settings) -> Result<
     let default = default.map(|_| ("ssl.clientAuth", "need"));
     for (name, value) in all.iter().map(|(name, value)| (name.as_str(), value.as_str())).chain(default) {
         let key = name.strip_prefix("zookeeper.").unwrap_or(name);
-        match demand(key, value, security, find("clientPortAddress")) {
+        match demand(key, value, security) {
             Some((true, _)) => drop(properties.remove(name)),
             Some((false, expected)) => {
                 return Err(ConfigError::Value { name: name.to_owned(), value: value.to_owned(), expected });
@@ -31,7 +31,7 @@ pub(super) fn check(properties: &mut Properties, security: &Settings) -> Result<
 }
 
 /// Whether the demand of a key is met, and otherwise what its value has to be.
-fn demand(key: &str, value: &str, security: &Settings, host: Option<&str>) -> Option<(bool, &'static str)> {
+fn demand(key: &str, value: &str, security: &Settings) -> Option<(bool, &'static str)> {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     let (is_off, has_tls) = (!is("true"), security.tls != Mode::Off);
     let requires_login = security.login == Mode::Require;
@@ -73,9 +73,6 @@ fn demand(key: &str, value: &str, security: &Settings, host: Option<&str>) -> Op
             (false, "unset, because keeperd always offers the AEAD suites with forward secrecy")
         }
         "extendedTypesEnabled" => (!is_off, "true, because keeperd always has TTL znodes"),
-        "secureClientPortAddress" => {
-            (host.unwrap_or("0.0.0.0") == value, "that of clientPortAddress, because both ports share one")
-        }
         "X509AuthenticationProvider.superUser" => (
             value.split(',').filter_map(|part| part.trim().strip_prefix("CN=")).any(is_admin),
             "a subject whose common name is among keeperd's --admins",

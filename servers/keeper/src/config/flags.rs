@@ -19,6 +19,9 @@ pub(crate) struct Flags {
     /// Without --secure or --tls, the other ports stay plain [default: none]
     #[arg(long, value_name = "PORT")]
     pub(crate) secure_port: Option<u16>,
+    /// Address of the secure port [default: --host]
+    #[arg(long, value_name = "HOST")]
+    pub(crate) secure_host: Option<String>,
     /// Data directory; created at the first start. If it is Apache ZooKeeper's, its data is imported
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,

@@ -63,8 +63,8 @@ fn zookeeper_settings() {
         4lw.commands.whitelist=srvr, x\nzookeeper.jute.maxbuffer=0xfffff\nminSessionTimeout=-1\nsslQuorum=true\n";
     fuzz!(texts(&[rest, &format!("{rest}{SERVERS}")]), |case: &mut Case| {
         let mut properties = properties::parse(&String::from_utf8_lossy(&case.bytes));
-        // This host would be looked up, and so would that of a single server without an id.
-        properties.retain(|key, _| !key.ends_with("clientPortAddress"));
+        // These hosts would be looked up, and so would that of a single server without an id.
+        properties.retain(|key, _| !key.ends_with("PortAddress"));
         let id = properties.keys().any(|key| key.starts_with("server.")).then_some(1);
         let mut flags = Flags { id, ..Flags::default() };
         if zoo_cfg::apply(&properties, &mut flags).is_ok() {

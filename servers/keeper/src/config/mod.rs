@@ -9,6 +9,7 @@ mod takeover;
 mod zoo_cfg;
 mod zookeeper;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -151,13 +152,22 @@ impl Startup {
             Err(error) => return Err(error.into()),
         };
         let pod = pod::apply(&mut flags)?;
-        let zookeeper::ImportedSettings { is_configured, is_tls_only, takeover, unmet, mut warnings } =
-            zookeeper::apply(file, environment, &mut flags)?;
+        let zookeeper::ImportedSettings {
+            is_configured,
+            is_tls_only,
+            is_secure_everywhere,
+            takeover,
+            unmet,
+            mut warnings,
+        } = zookeeper::apply(file, environment, &mut flags)?;
         if flags.secure_port.is_some() {
             keep_other_ports_plain(&mut flags.common.security);
         }
         let ensemble = ensemble_config(&flags)?;
         warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
+        if is_secure_everywhere {
+            warnings.extend(interface::choose_secure(&mut flags, ensemble.as_ref()));
+        }
         let Self { mut server, common, .. } = Self::from_flags(flags)?;
         server.is_tls_only = is_tls_only;
         let source = takeover.apply(&mut server, &mut warnings);
@@ -181,13 +191,7 @@ fn server_config(
     ensemble: Option<EnsembleConfig>,
 ) -> Result<server::Config, ConfigError> {
     let &Common { host, port, insecure, admin_port, max_connections, .. } = common;
-    let secure_port = flags.secure_port;
-    if secure_port.is_some() && common.security.settings().cert.is_none() {
-        return Err(ConfigError::Tls {
-            given: "secure-port",
-            missing: "tls-cert and --tls-key, or --secure",
-        });
-    }
+    let (secure_port, secure_host) = (flags.secure_port, secure_host(&flags, &common.security)?);
     if ensemble.as_ref().is_some_and(|ensemble| ensemble.servers.0.len() > 1) {
         check_peers(&common.security)?;
     }
@@ -221,6 +225,7 @@ fn server_config(
         quorum_listen_on_all_ips: flags.quorum_listen_on_all_ips == Some(true),
         port,
         secure_port,
+        secure_host,
         admin_port,
         admin_host: flags.common.admin_host.is_some().then_some(common.admin_host),
         security: common.security.clone(),
@@ -296,6 +301,21 @@ fn check_peers(security: &Security) -> Result<(), ConfigError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Checks the settings of the secure port, and returns its own address, if it has one.
+fn secure_host(flags: &Flags, security: &Security) -> Result<Option<IpAddr>, ConfigError> {
+    if flags.secure_port.is_some() && security.settings().cert.is_none() {
+        return Err(ConfigError::Tls {
+            given: "secure-port",
+            missing: "tls-cert and --tls-key, or --secure",
+        });
+    }
+    let Some(host) = flags.secure_host.clone() else { return Ok(None) };
+    if flags.secure_port.is_none() {
+        return Err(ConfigError::Tls { given: "secure-host", missing: "secure-port" });
+    }
+    Ok(Some(PROFILE.address("secure-host", Some(host), &flags.common, security)?))
 }
 
 /// Checks that the hash is 20 bytes in Base64.

@@ -37,6 +37,7 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             "clientPort" => fill(&mut flags.common.port, value.number::<u16>()?),
             "clientPortAddress" => fill(&mut flags.common.host, super::interface::address_of(text)),
             "secureClientPort" => fill(&mut flags.secure_port, value.number::<u16>()?),
+            "secureClientPortAddress" => fill(&mut flags.secure_host, super::interface::address_of(text)),
             "metricsProvider.httpPort" => fill(&mut flags.common.admin_port, value.number::<u16>()?),
             "metricsProvider.httpHost" => {
                 fill(&mut flags.common.admin_host, super::interface::address_of(text));

@@ -45,6 +45,8 @@ pub(super) struct ImportedSettings {
     pub(super) is_configured: bool,
     /// Whether ZooKeeper would open no plaintext port.
     pub(super) is_tls_only: bool,
+    /// Whether ZooKeeper would open its secure port on all interfaces, and no flag names an address.
+    pub(super) is_secure_everywhere: bool,
     pub(super) takeover: Takeover,
     /// A setting that keeperd cannot honour.
     pub(super) unmet: Option<ConfigError>,
@@ -106,16 +108,7 @@ pub(super) fn apply(
         let dynamic = zoo_cfg::path("dynamicConfigFile", &dynamic)?;
         properties.extend(read(&dynamic)?.into_iter().filter(|(key, _)| key != "version"));
     }
-    let scripts = file.as_deref().map(read_scripts).transpose()?.unwrap_or_default();
-    for options in JVM_VARIABLES.iter().filter_map(|name| environment.remove(*name)).chain(scripts) {
-        let words = options.split(|it: char| it.is_whitespace() || it == '"' || it == '\'');
-        let defined = words.filter_map(|word| word.split_once("-D")?.1.split_once('='));
-        let own = defined.filter(|(key, _)| {
-            key.starts_with("zookeeper.")
-                || ["jute.maxbuffer", "readonlymode.enabled", "java.security.auth.login.config"].contains(key)
-        });
-        properties.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    }
+    properties.extend(take_jvm_options(file.as_deref(), &mut environment)?);
     if file.is_none()
         && let Some(log_dir) = environment.remove("ZOO_DATA_LOG_DIR")
     {
@@ -124,7 +117,8 @@ pub(super) fn apply(
     let takeover = Takeover::take(&mut properties)?;
     let own = flags.clone();
     let mut security = flags.common.security.clone();
-    if flags.secure_port.is_some() || properties.keys().any(|key| key.ends_with("secureClientPort")) {
+    let has_secure_port = properties.keys().any(|key| key.ends_with("secureClientPort"));
+    if flags.secure_port.is_some() || has_secure_port {
         super::keep_other_ports_plain(&mut security);
     }
     // Invalid flags are reported later.
@@ -162,7 +156,8 @@ pub(super) fn apply(
                 .to_owned(),
         );
     }
-    Ok(ImportedSettings { is_configured, is_tls_only, takeover, unmet, warnings })
+    let is_secure_everywhere = has_secure_port && own.common.host.is_none() && flags.secure_host.is_none();
+    Ok(ImportedSettings { is_configured, is_tls_only, is_secure_everywhere, takeover, unmet, warnings })
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.
@@ -193,6 +188,22 @@ fn read(path: &Path) -> Result<Properties, SettingError> {
     let bytes = fs::read(path).map_err(|source| SettingError::Read { path: path.to_owned(), source })?;
     // Java reads these files as Latin-1, so comments need not be UTF-8.
     Ok(properties::parse(&String::from_utf8_lossy(&bytes)))
+}
+
+/// Removes the [`JVM_VARIABLES`], and returns the system properties that they and the scripts give to ZooKeeper.
+fn take_jvm_options(file: Option<&Path>, environment: &mut Environment) -> Result<Properties, SettingError> {
+    let (scripts, mut properties) =
+        (file.map(read_scripts).transpose()?.unwrap_or_default(), Properties::new());
+    for options in JVM_VARIABLES.iter().filter_map(|name| environment.remove(*name)).chain(scripts) {
+        let words = options.split(|it: char| it.is_whitespace() || it == '"' || it == '\'');
+        let defined = words.filter_map(|word| word.split_once("-D")?.1.split_once('='));
+        let own = defined.filter(|(key, _)| {
+            key.starts_with("zookeeper.")
+                || ["jute.maxbuffer", "readonlymode.enabled", "java.security.auth.login.config"].contains(key)
+        });
+        properties.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    Ok(properties)
 }
 
 /// The lines of the [`JVM_SCRIPTS`] beside a `zoo.cfg`, without comments.

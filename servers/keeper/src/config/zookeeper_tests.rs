@@ -154,6 +154,36 @@ fn the_client_address_matches_zookeepers_choice() {
 }
 
 #[test]
+fn the_secure_port_has_an_address_of_its_own_as_in_zookeeper() {
+    let with = |flags: &[&str], extra: &str| {
+        let extra = format!("clientPortAddress=127.0.0.2 secureClientPort=2281 ssl.clientAuth=none {extra}");
+        parse(
+            &[&["--data-dir=d", "--tls-cert=c", "--tls-key=k"], flags].concat(),
+            &[("ZOO_CFG_EXTRA", &extra)],
+        )
+    };
+    let hosts = |flags: &[&str], extra| {
+        let server = with(flags, extra).expect("settings").server;
+        format!("{} {}", server.host, server.secure_host.unwrap_or(server.host))
+    };
+    assert_eq!(hosts(&["--insecure"], ""), "127.0.0.2 0.0.0.0");
+    assert_eq!(hosts(&["--insecure"], "clientPortAddress=::"), ":: ::");
+    assert_eq!(hosts(&["--insecure"], "secureClientPortAddress=127.0.0.3"), "127.0.0.2 127.0.0.3");
+    assert_eq!(hosts(&["--insecure", "--host=127.0.0.4"], ""), "127.0.0.4 127.0.0.4");
+    assert_eq!(
+        hosts(&["--secure-host=127.0.0.5"], "secureClientPortAddress=127.0.0.3"),
+        "127.0.0.2 127.0.0.5"
+    );
+
+    // An open server leaves loopback only with permission.
+    assert_eq!(hosts(&[], ""), "127.0.0.2 127.0.0.2");
+    assert!(with(&[], "").expect("settings").warnings.concat().contains("not opened on all interfaces"));
+    assert!(with(&[], "secureClientPortAddress=0.0.0.0").is_err_and(|error| error.contains("--insecure")));
+    let portless = parse(&["--data-dir=d"], &[("ZOO_CFG_EXTRA", "secureClientPortAddress=127.0.0.3")]);
+    assert!(portless.is_err_and(|error| error.contains("requires --secure-port")));
+}
+
+#[test]
 fn edge_cases_are_parsed_as_in_zookeeper() {
     let variables = [
         ("ZOO_SERVERS", SERVERS),
@@ -189,7 +219,6 @@ fn a_demand_that_is_not_met_ends_the_start() {
         ("skipACL", "yes", "no"),
         ("enforceQuota", "true", "false"),
         ("DigestAuthenticationProvider.enabled", "false", "true"),
-        ("secureClientPortAddress", "10.0.0.1", "0.0.0.0"),
         (
             "authProvider.1",
             "com.example.Provider",

@@ -177,7 +177,8 @@ impl Ports {
         let handshakes = Arc::new(Handshakes::new(config.security.clone()));
         let plain_host = if config.is_tls_only { std::net::Ipv4Addr::LOCALHOST.into() } else { config.host };
         let listener = Listener::bind(plain_host, config.port)?;
-        let secure = config.secure_port.map(|port| Listener::bind(config.host, port)).transpose()?;
+        let secure_host = config.secure_host.unwrap_or(config.host);
+        let secure = config.secure_port.map(|port| Listener::bind(secure_host, port)).transpose()?;
         let admin_host = config.admin_host.unwrap_or(config.host);
         let admin_listener = config.admin_port.map(|port| Listener::bind(admin_host, port)).transpose()?;
         let address = listener.address();

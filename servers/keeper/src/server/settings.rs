@@ -29,6 +29,8 @@ pub struct Config {
     pub is_tls_only: bool,
     /// A further port that takes only TLS, with the files of `security`; 0 for any free port. Default none.
     pub secure_port: Option<u16>,
+    /// The address of that port. Default `host`.
+    pub secure_host: Option<IpAddr>,
     /// The port for health and metrics over HTTP; 0 for any free port. Default none.
     pub admin_port: Option<u16>,
     /// The address of that port. Default `host`.
@@ -121,6 +123,7 @@ impl Config {
             port: 2181,
             is_tls_only: false,
             secure_port: None,
+            secure_host: None,
             admin_port: None,
             admin_host: None,
             data_dir: data_dir.into(),

@@ -188,3 +188,13 @@ async fn a_server_for_tls_only_opens_its_plain_port_on_loopback() {
         server.stop().await.expect("stopped");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_secure_port_can_have_another_address_than_the_plain_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = secure(dir.path(), &Authority::new("servers"), None);
+    let server = start(Config { secure_host: Some([0; 4].into()), ..config }).await;
+    assert!(server.address().ip().is_loopback());
+    assert!(server.secure_address().expect("a port for TLS").ip().is_unspecified());
+    server.stop().await.expect("stopped");
+}

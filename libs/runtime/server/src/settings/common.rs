@@ -123,7 +123,10 @@ impl Profile {
     }
 
     /// The address of `flag`. Beyond loopback, it needs a closed server or `--insecure`.
-    fn address(
+    ///
+    /// # Errors
+    /// [`SettingError::Host`], [`SettingError::NotLoopback`].
+    pub fn address(
         &self,
         flag: &'static str,
         text: Option<String>,
