@@ -152,27 +152,21 @@ impl Startup {
             Err(error) => return Err(error.into()),
         };
         let pod = pod::apply(&mut flags)?;
-        let zookeeper::ImportedSettings {
-            is_configured,
-            is_tls_only,
-            is_secure_everywhere,
-            takeover,
-            unmet,
-            mut warnings,
-        } = zookeeper::apply(file, environment, &mut flags)?;
+        let imported = zookeeper::apply(file, environment, &mut flags)?;
+        let mut warnings = imported.warnings;
         if flags.secure_port.is_some() {
             keep_other_ports_plain(&mut flags.common.security);
         }
         let ensemble = ensemble_config(&flags)?;
-        warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), is_configured));
-        if is_secure_everywhere {
+        warnings.extend(interface::choose(&mut flags, ensemble.as_ref(), imported.is_configured));
+        if imported.is_secure_everywhere {
             warnings.extend(interface::choose_secure(&mut flags, ensemble.as_ref()));
         }
         let Self { mut server, common, .. } = Self::from_flags(flags)?;
-        server.is_tls_only = is_tls_only;
-        let source = takeover.apply(&mut server, &mut warnings);
+        (server.is_tls_only, server.login_scheme) = (imported.is_tls_only, imported.login_scheme);
+        let source = imported.takeover.apply(&mut server, &mut warnings);
         server.pod = pod.map(|name| Pod::new(name, server.data_dir.clone()));
-        Ok(Self { server, common, source, unmet, warnings })
+        Ok(Self { server, common, source, unmet: imported.unmet, warnings })
     }
 
     fn from_flags(mut flags: Flags) -> Result<Self, ConfigError> {

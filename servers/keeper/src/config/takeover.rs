@@ -10,7 +10,7 @@ use crate::server;
 
 /// What ZooKeeper's settings say about its data.
 pub(super) struct Takeover {
-    data_dir: Option<PathBuf>,
+    pub(super) data_dir: Option<PathBuf>,
     log_dir: Option<PathBuf>,
     checks: Checks,
 }

@@ -12,6 +12,10 @@ use super::properties::Properties;
 use crate::core::ensemble::Servers;
 use crate::server::{Limits, Whitelist};
 
+/// ZooKeeper's provider of metrics over HTTP, and its default port.
+const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+const PROMETHEUS_PORT: u16 = 7000;
+
 /// The path that the key or the variable `name` has.
 pub(super) fn path(name: &str, text: &str) -> Result<PathBuf, ConfigError> {
     expand_path(text).map_err(|_| ConfigError::Value {
@@ -24,6 +28,7 @@ pub(super) fn path(name: &str, text: &str) -> Result<PathBuf, ConfigError> {
 /// Fills in the unset flags. Returns warnings that name each ignored key.
 pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<String>, ConfigError> {
     let (mut warnings, mut ignored, mut servers) = (Vec::new(), Vec::new(), Vec::new());
+    let mut has_metrics = false;
     for (key, text) in properties {
         let value = Value { key, text };
         // System properties have this prefix, which is optional in the file.
@@ -39,6 +44,7 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             "secureClientPort" => fill(&mut flags.secure_port, value.number::<u16>()?),
             "secureClientPortAddress" => fill(&mut flags.secure_host, super::interface::address_of(text)),
             "metricsProvider.httpPort" => fill(&mut flags.common.admin_port, value.number::<u16>()?),
+            "metricsProvider.className" if text == PROMETHEUS => has_metrics = true,
             "metricsProvider.httpHost" => {
                 fill(&mut flags.common.admin_host, super::interface::address_of(text));
             }
@@ -58,6 +64,7 @@ pub(super) fn apply(properties: &Properties, flags: &mut Flags) -> Result<Vec<St
             _ => ignored.push(key.as_str()),
         }
     }
+    fill(&mut flags.common.admin_port, has_metrics.then_some(PROMETHEUS_PORT));
     warnings.extend(take_servers(&servers, properties, flags)?);
     if !ignored.is_empty() {
         // Values are omitted, because they may be passwords.

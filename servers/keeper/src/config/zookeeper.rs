@@ -47,6 +47,8 @@ pub(super) struct ImportedSettings {
     pub(super) is_tls_only: bool,
     /// Whether ZooKeeper would open its secure port on all interfaces, and no flag names an address.
     pub(super) is_secure_everywhere: bool,
+    /// The only scheme in which ZooKeeper would accept a login.
+    pub(super) login_scheme: Option<&'static str>,
     pub(super) takeover: Takeover,
     /// A setting that keeperd cannot honour.
     pub(super) unmet: Option<ConfigError>,
@@ -121,8 +123,10 @@ pub(super) fn apply(
     if flags.secure_port.is_some() || has_secure_port {
         super::keep_other_ports_plain(&mut security);
     }
+    let login_scheme = demands::login_scheme(&properties);
+    let data_dir = flags.data_dir.as_deref().or(takeover.data_dir.as_deref());
     // Invalid flags are reported later.
-    let unmet = demands::check(&mut properties, &security.settings().unwrap_or_default()).err();
+    let unmet = demands::check(&mut properties, &security.settings().unwrap_or_default(), data_dir).err();
     if file.is_some() && !properties.contains_key("zookeeper.tickTime") {
         properties.entry("tickTime".to_owned()).or_insert_with(|| DEFAULT_TICK_MS.to_owned());
     }
@@ -157,7 +161,15 @@ pub(super) fn apply(
         );
     }
     let is_secure_everywhere = has_secure_port && own.common.host.is_none() && flags.secure_host.is_none();
-    Ok(ImportedSettings { is_configured, is_tls_only, is_secure_everywhere, takeover, unmet, warnings })
+    Ok(ImportedSettings {
+        is_configured,
+        is_tls_only,
+        is_secure_everywhere,
+        login_scheme,
+        takeover,
+        unmet,
+        warnings,
+    })
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.
@@ -199,6 +211,7 @@ fn take_jvm_options(file: Option<&Path>, environment: &mut Environment) -> Resul
         let defined = words.filter_map(|word| word.split_once("-D")?.1.split_once('='));
         let own = defined.filter(|(key, _)| {
             key.starts_with("zookeeper.")
+                || key.starts_with("znode.container.")
                 || ["jute.maxbuffer", "readonlymode.enabled", "java.security.auth.login.config"].contains(key)
         });
         properties.extend(own.map(|(key, value)| (key.to_owned(), value.to_owned())));

@@ -217,6 +217,12 @@ fn a_demand_that_is_not_met_ends_the_start() {
         ("sslQuorum", "true", "false"),
         ("quorum.auth.serverRequireSasl", "true", "false"),
         ("skipACL", "yes", "no"),
+        ("kerberos.removeRealmFromPrincipal", "true", "false"),
+        ("ssl.protocol", "TLSv1.3", "TLSv1.2"),
+        ("ssl.authProvider", "custom", "x509"),
+        ("ssl.clientHostnameVerification", "true", "false"),
+        ("localSessionsEnabled", "true", "false"),
+        ("datadir.autocreate", "false", "true"),
         ("enforceQuota", "true", "false"),
         ("DigestAuthenticationProvider.enabled", "false", "true"),
         (
@@ -228,6 +234,65 @@ fn a_demand_that_is_not_met_ends_the_start() {
         assert!(with(&format!("{key}={demanding}")).is_err_and(|error| error.contains(key)), "{key}");
         assert!(!with(&format!("{key}={harmless}")).expect(key).warnings.concat().contains(key), "{key}");
     }
+}
+
+#[test]
+fn a_key_for_a_feature_that_keeperd_lacks_ends_the_start_and_no_password_is_shown() {
+    for key in [
+        "java.security.auth.login.config",
+        "security.auth_to_local",
+        "letAnySaslUserDoX",
+        "ssl.context.supplier.class",
+        "metricsProvider.httpsPort",
+        "SASLAuthenticationProvider.superPassword",
+    ] {
+        let error = parse(&["--data-dir=d"], &[("ZOO_CFG_EXTRA", &format!("{key}=secret"))]).expect_err(key);
+        assert!(error.contains(key) && error.contains("secret") != key.ends_with("Password"), "{error}");
+    }
+}
+
+#[test]
+fn only_the_enforced_schemes_count_as_logins() {
+    let scheme = |flags: &[&str], extra: &str| {
+        let startup = parse(&[&["--data-dir=d"], flags].concat(), &[("ZOO_CFG_EXTRA", extra)]);
+        startup.map(|startup| startup.server.login_scheme)
+    };
+    let enforced = |schemes: &str| format!("enforce.auth.enabled=true enforce.auth.schemes={schemes}");
+    let (both, certificates, passwords) = (&["--secure=s", "--users=u"], &["--secure=s"], &["--users=u"]);
+    assert_eq!(scheme(both, &enforced("sasl")), Ok(Some("sasl")));
+    assert_eq!(scheme(both, &enforced("x509")), Ok(Some("x509")));
+    assert_eq!(scheme(both, &enforced("x509,sasl")), Ok(None));
+    assert_eq!(scheme(both, &(enforced("digest") + " sessionRequireClientSASLAuth=true")), Ok(Some("sasl")));
+    assert_eq!(scheme(&[], "enforce.auth.schemes=digest"), Ok(None), "ZooKeeper does not use it either");
+    for (flags, schemes) in
+        [(&both[..], "sasl,digest"), (both, "ip"), (certificates, "sasl"), (passwords, "x509")]
+    {
+        let refused = scheme(flags, &enforced(schemes));
+        assert!(refused.is_err_and(|error| error.starts_with("enforce.auth.schemes")), "{schemes}");
+    }
+    assert!(
+        scheme(certificates, "sessionRequireClientSASLAuth=true").is_err_and(|it| it.contains("--users"))
+    );
+}
+
+#[test]
+fn the_provider_for_prometheus_has_zookeepers_default_port() {
+    let port = |more: &str| {
+        let extra = format!(
+            "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider {more}"
+        );
+        parse(&["--data-dir=d"], &[("ZOO_CFG_EXTRA", &extra)]).expect("settings").server.admin_port
+    };
+    assert_eq!([port(""), port("metricsProvider.httpPort=9")], [Some(7000), Some(9)]);
+}
+
+#[test]
+fn the_options_for_containers_have_no_prefix() {
+    let with =
+        |option: &str| parse(&["--data-dir=d"], &[("JVMFLAGS", &format!("-Dznode.container.{option}"))]);
+    let server = with("checkIntervalMs=5").expect("settings").server;
+    assert_eq!(server.container_check_interval, Duration::from_millis(5));
+    assert!(with("maxNeverUsedIntervalMs=5").is_err_and(|error| error.contains("maxNeverUsedIntervalMs")));
 }
 
 #[test]

@@ -107,7 +107,8 @@ impl Keeper {
         request: &Result<Request, RequestError>,
     ) -> Option<Item> {
         let has_login = |connection: &Connection| {
-            connection.login.user.is_some()
+            let has_scheme = |scheme: &str| connection.ids.iter().any(|id| id.scheme == scheme);
+            (connection.login.user.is_some() && self.settings.login_scheme.is_none_or(has_scheme))
                 || mutant!(DigestIsLogin => connection.ids.iter().any(|id| id.scheme == "digest"), else false)
         };
         let is_served = !self.settings.is_login_required

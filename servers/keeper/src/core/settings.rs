@@ -25,6 +25,8 @@ pub struct Settings {
     pub sasl_enabled: bool,
     /// Whether requests are refused until the client has logged in.
     pub is_login_required: bool,
+    /// The only scheme in which a login counts for that; `None` for any.
+    pub login_scheme: Option<&'static str>,
     /// Whether refusals, and changes of ACLs and members, are reported as notices.
     pub is_audited: bool,
     /// The interval between checks for empty containers and expired TTL znodes, in milliseconds.
@@ -58,6 +60,7 @@ impl Settings {
             x509_enabled: false,
             sasl_enabled: false,
             is_login_required: false,
+            login_scheme: None,
             is_audited: false,
             reap_ms: 60_000,
             outstanding: 1000,

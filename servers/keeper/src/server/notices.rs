@@ -56,6 +56,12 @@ impl Notices {
         }
         match notice {
             Notice::SessionOpened { .. } | Notice::ReconfigAborted { .. } | Notice::SaslToken { .. } => {}
+            Notice::Audited(AuditedRequest { address, user: Some(user), .. }) => {
+                tracing::info!(
+                    %address, user,
+                    "closing connection: enforce.auth.schemes or sessionRequireClientSASLAuth requires another kind of login"
+                );
+            }
             Notice::Audited(AuditedRequest { address, .. }) => {
                 tracing::info!(%address, "closing connection: --login require needs SASL or a client certificate");
             }

@@ -67,6 +67,8 @@ pub struct Config {
     pub storage: storage::Options,
     /// TLS and logins, on all ports, with their files loaded. Default off.
     pub security: Security,
+    /// The scheme, `sasl` or `x509`, in which a required login has to be made. Default either.
+    pub login_scheme: Option<&'static str>,
 }
 
 /// Limits that protect a server from its clients.
@@ -142,6 +144,7 @@ impl Config {
             limits: Limits::default(),
             storage: storage::Options::default(),
             security: Security::default(),
+            login_scheme: None,
         }
     }
 
@@ -163,6 +166,7 @@ impl Config {
             x509_enabled: self.secure_port.is_some() || self.security.tls() != Mode::Off,
             sasl_enabled: self.security.login() != Mode::Off,
             is_login_required: self.security.login() == Mode::Require,
+            login_scheme: self.login_scheme,
             is_audited: self.security.login() != Mode::Off || self.security.settings().audit_log.is_some(),
             reconfig_enabled: self.reconfig_enabled,
             read_only_mode: self.read_only_mode,

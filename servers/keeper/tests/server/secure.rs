@@ -209,6 +209,19 @@ async fn without_logins_the_administrators_certificate_is_only_an_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_login_in_another_scheme_than_the_required_one_does_not_count() {
+    for (scheme, expected) in [("sasl", [None, Some(LOGIN_REQUIRED)]), ("x509", [Some(LOGIN_REQUIRED), None])]
+    {
+        let secured =
+            Secured::start(Mode::Require, |config| Config { login_scheme: Some(scheme), ..config }).await;
+        let by_password = secured.user("ann").await.get("/").await.err();
+        let by_certificate = secured.client(Some(&secured.folders.admin)).await.get("/").await.err();
+        assert_eq!([by_password, by_certificate], expected, "{scheme}");
+        secured.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn wrong_unknown_and_replayed_logins_end_the_connection() {
     let secured = Secured::start(Mode::Require, |config| config).await;
     let mut first = secured.client(None).await;
