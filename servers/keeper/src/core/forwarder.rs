@@ -214,6 +214,8 @@ impl Keeper {
 
     /// Handles a link that the leader of this epoch has accepted.
     pub(super) fn on_link_opened(&mut self, epoch: Epoch, link: u32) {
+        // Only a leader that serves accepts links.
+        self.awaits_formation = false;
         self.accepted_link = Some((epoch, link));
         if self.opened == epoch {
             self.use_link(link);

@@ -107,6 +107,7 @@ pub struct Keeper {
     connections: HashMap<ConnectionId, Connection>,
     /// The size of the StatefulSet, or else no limit.
     max_voters: usize,
+    awaits_formation: bool,
     disk_full: bool,
     is_membership_changing: bool,
     /// An applied change whose watch events are not all delivered yet.
@@ -160,6 +161,7 @@ impl Keeper {
             watches: Watches::default(),
             connections: HashMap::new(),
             max_voters: usize::MAX,
+            awaits_formation: settings.awaits_formation,
             disk_full: false,
             is_membership_changing: false,
             delivery: None,

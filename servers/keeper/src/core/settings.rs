@@ -41,6 +41,9 @@ pub struct Settings {
     pub read_only_mode: bool,
     /// The identity of this server among the members of its ensemble.
     pub node: NodeId,
+    /// Whether this server has yet to see its ensemble serve. If it is elected by fewer voters than a write needs
+    /// to reach a majority of the list, it then waits for more.
+    pub awaits_formation: bool,
 }
 
 impl Settings {
@@ -68,6 +71,7 @@ impl Settings {
             reconfig_enabled: false,
             read_only_mode: false,
             node: SELF,
+            awaits_formation: false,
         }
     }
 }

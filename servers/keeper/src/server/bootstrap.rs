@@ -52,8 +52,12 @@ pub(super) async fn run(
             }
         };
         if let Some(ensemble) = step.ensemble.as_ref().filter(|_| has_begun) {
-            let provenance =
-                Provenance { lineage: survey.lineage_of(ensemble.id), ..situation.provenance.clone() };
+            let provenance = Provenance {
+                lineage: survey.lineage_of(ensemble.id),
+                // Founders vote from the start.
+                awaits_formation: ensemble.members.iter().all(|member| member.node != step.node),
+                ..situation.provenance.clone()
+            };
             succession::store(config, local, provenance).await?;
         }
         let identity = step.clone();

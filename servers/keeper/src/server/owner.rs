@@ -129,7 +129,8 @@ impl Owner {
         let tick = Duration::from_millis(u64::from(settings.tick_ms / 4).clamp(5, 100));
         let mut clock = Clock::new();
         let logged = state.tree.last_zxid();
-        let settings = Settings { node: host.peers.me, ..settings };
+        let awaits_formation = local.situation().provenance.awaits_formation;
+        let settings = Settings { node: host.peers.me, awaits_formation, ..settings };
         let keeper = Keeper::new(state, settings, clock.now());
         let (connections, stalled) = (HashMap::new(), BTreeSet::new());
         let (turn, notices) = (ConnectionId(0), Notices::new(security));
@@ -253,6 +254,7 @@ impl Owner {
         self.local.set_reaches_all(self.reaches_all());
         self.sources.expire();
         self.remember_list();
+        self.remember_formation();
         self.locate_members();
         self.reconcile_members();
         self.warn_of_no_leader();
@@ -282,7 +284,7 @@ impl Owner {
             );
         } else if !self.host.driver.is_voter(self.host.replica().configuration()) {
             tracing::warn!(
-                "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`. If the others have no leader either, their logs say what to do"
+                "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`. If the others have no leader either, start the voters. If a majority of those has lost its data, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"
             );
         } else if reached * 2 <= servers {
             tracing::warn!(
@@ -326,6 +328,7 @@ impl Owner {
             self.on_durable(&mut sources.durable);
             self.execute_effects();
         }
+        self.remember_formation();
         // Sends the replies that exceeded one turn.
         while !self.keeper.has_backlog() && self.stalled.clone().into_iter().any(|id| self.resume(id)) {
             self.execute_effects();

@@ -6,6 +6,7 @@ mod backup;
 mod bad_input;
 mod durability;
 mod ensemble;
+mod formation;
 mod forwarding;
 mod health;
 mod keeperd;

@@ -68,6 +68,8 @@ pub struct Provenance {
     pub(crate) rival: Option<(ClusterId, String)>,
     /// Whether the ensemble may have grown while this server had a list of one, if that is known.
     pub(crate) had_lone_list: Option<bool>,
+    /// Whether this server has yet to see its ensemble serve, since it joined or was its only voter.
+    pub(crate) awaits_formation: bool,
 }
 
 /// All that a stopped server holds, whether it is committed or not.

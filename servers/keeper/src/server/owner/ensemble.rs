@@ -110,6 +110,17 @@ impl Owner {
         }
     }
 
+    /// Stores whether a leader with too few voters has to wait. The first voter does so before it promotes anyone.
+    pub(super) fn remember_formation(&self) {
+        let (provenance, awaits_formation) =
+            (self.local.situation().provenance, self.keeper.awaits_formation());
+        if provenance.awaits_formation != awaits_formation
+            && let Err(error) = self.store(Provenance { awaits_formation, ..provenance })
+        {
+            tracing::warn!("the next start may misjudge whether the ensemble has enough voters: {error}");
+        }
+    }
+
     /// Blocks, but only after a change of the members. A failed write is not repeated.
     fn store(&self, provenance: Provenance) -> Result<(), DirectoryError> {
         let written = self.storage.persist_provenance(&provenance);
