@@ -42,6 +42,18 @@ async fn leader_with(ensemble: &Ensemble, condition: impl Fn(u8, u8) -> bool) ->
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_of_five_voters_promotes_nobody_while_only_two_are_ready() {
+    let mut ensemble = single_with_list_of_five().await;
+    start(&mut ensemble, &[1, 2]).await;
+    leader_with(&ensemble, |voters, learners| voters + learners == 2).await;
+    // The round that adds the third server would first promote the second.
+    start(&mut ensemble, &[3]).await;
+    let (_, members) = leader_with(&ensemble, |voters, learners| voters + learners == 3).await;
+    assert_eq!(members, [1, 2]);
+    ensemble.stop_all().await;
+}
+
 /// The first voter's promotions end after any number, but only a list of three makes it pause at two. So the test
 /// lengthens the list afterwards.
 #[tokio::test(flavor = "multi_thread")]

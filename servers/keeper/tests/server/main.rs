@@ -18,6 +18,7 @@ mod secure;
 mod seeds;
 mod timeouts;
 mod tls;
+mod witnesses;
 mod words;
 
 use std::path::Path;
