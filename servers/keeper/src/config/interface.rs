@@ -33,8 +33,8 @@ pub(super) fn choose(
     })
 }
 
-/// Opens the secure port on all interfaces, as ZooKeeper does wherever its plain port is. The conditions and the
-/// result are those of [`choose`].
+/// Opens the secure port on all interfaces, as ZooKeeper does wherever its plain port is. The conditions and
+/// the result are those of [`choose`].
 pub(super) fn choose_secure(flags: &mut Flags, ensemble: Option<&EnsembleConfig>) -> Option<String> {
     if !may_leave_loopback(flags) {
         return Some(

@@ -204,12 +204,7 @@ fn server_config(
         return Err(ConfigError::SessionTimeouts { min: bounds.0, max: bounds.1 });
     }
     let limits = limits(&flags, max_connections)?;
-    let snapshot_txns = flags.snapshot_txns.unwrap_or(100_000);
-    in_range("snapshot-txns", "at least 1", snapshot_txns > 0)?;
-    let snapshot_kib = flags.snapshot_kib.unwrap_or(64 << 10);
-    in_range("snapshot-kib", "1 to 1073741824", (1..=1 << 30).contains(&snapshot_kib))?;
-    let min_free_mib = flags.min_free_mib.unwrap_or(128);
-    in_range("min-free-mib", "0 to 1073741824", (0..=1 << 30).contains(&min_free_mib))?;
+    let storage = storage_options(&flags)?;
     let data_dir = flags.data_dir.ok_or(ConfigError::NoDataDir)?;
     // `conf` and the log show the absolute path. Only an empty path cannot be made absolute.
     let data_dir = std::path::absolute(&data_dir).map_err(|_| ConfigError::NoDataDir)?;
@@ -241,13 +236,23 @@ fn server_config(
         },
         max_client_connections: flags.max_client_cnxns.unwrap_or(60),
         limits,
-        storage: storage::Options {
-            snapshot_txns,
-            snapshot_bytes: snapshot_kib << 10,
-            min_free_bytes: min_free_mib << 20,
-            ..storage::Options::default()
-        },
+        storage,
         ..server::Config::new(data_dir)
+    })
+}
+
+fn storage_options(flags: &Flags) -> Result<storage::Options, SettingError> {
+    let snapshot_txns = flags.snapshot_txns.unwrap_or(100_000);
+    in_range("snapshot-txns", "at least 1", snapshot_txns > 0)?;
+    let snapshot_kib = flags.snapshot_kib.unwrap_or(64 << 10);
+    in_range("snapshot-kib", "1 to 1073741824", (1..=1 << 30).contains(&snapshot_kib))?;
+    let min_free_mib = flags.min_free_mib.unwrap_or(128);
+    in_range("min-free-mib", "0 to 1073741824", (0..=1 << 30).contains(&min_free_mib))?;
+    Ok(storage::Options {
+        snapshot_txns,
+        snapshot_bytes: snapshot_kib << 10,
+        min_free_bytes: min_free_mib << 20,
+        ..storage::Options::default()
     })
 }
 
@@ -276,7 +281,8 @@ fn time(flag: &'static str, time: Option<Time>) -> Result<Option<Duration>, Sett
     Ok(Some(time))
 }
 
-/// Without `--tls` or `--secure`, `--secure-port` takes the certificate for itself, and leaves the other ports plain.
+/// Without `--tls` or `--secure`, `--secure-port` takes the certificate for itself, and leaves the other
+/// ports plain.
 fn keep_other_ports_plain(security: &mut SecurityFlags) {
     if security.secure.is_none() {
         security.tls.get_or_insert(Mode::Off);

@@ -134,23 +134,9 @@ pub(super) fn apply(
     if let Some(missing) = missing.filter(|_| !is_configured) {
         warnings.push(format!("ZOO_CONF_DIR is ignored: {} does not exist", missing.display()));
     }
-    if let Some(value) = confluent_list(&environment).filter(|_| flags.servers.is_none()) {
-        // Otherwise each server of that list would run standalone.
-        let expected = "unset: write the list as ZOO_SERVERS or --servers";
-        return Err(ConfigError::Value { name: CONFLUENT_SERVERS.to_owned(), value, expected });
-    }
-    if !environment.is_empty() {
-        let names: Vec<_> = environment.into_keys().collect();
-        warnings.push(format!("these ZooKeeper variables are ignored: {}", names.join(", ")));
-    }
+    warnings.extend(check_remaining(environment, flags)?);
     if flags.servers.is_some() && flags.id.is_none() {
-        let given = my_id.map(|text| id("ZOO_MY_ID", &text)).transpose()?;
-        let stored = flags.data_dir.as_deref().map(stored_id).transpose()?.flatten();
-        if stored.is_some() && given.is_some() && stored != given {
-            warnings
-                .push("ZOO_MY_ID is ignored: the file myid in the data directory overrides it".to_owned());
-        }
-        flags.id = stored.or(given).or(default_id);
+        warnings.extend(fill_id(my_id.as_deref(), default_id, flags)?);
     }
     let has_plain_port = reconcile_with_list(&own, flags)?;
     let is_tls_only = own.secure_port.is_none() && flags.secure_port.is_some() && !has_plain_port;
@@ -170,6 +156,31 @@ pub(super) fn apply(
         unmet,
         warnings,
     })
+}
+
+/// Checks the variables that were not read, and returns a warning that names them.
+fn check_remaining(environment: Environment, flags: &Flags) -> Result<Option<String>, ConfigError> {
+    if let Some(value) = confluent_list(&environment).filter(|_| flags.servers.is_none()) {
+        // Otherwise each server of that list would run standalone.
+        let expected = "unset: write the list as ZOO_SERVERS or --servers";
+        return Err(ConfigError::Value { name: CONFLUENT_SERVERS.to_owned(), value, expected });
+    }
+    let names: Vec<_> = environment.into_keys().collect();
+    Ok((!names.is_empty()).then(|| format!("these ZooKeeper variables are ignored: {}", names.join(", "))))
+}
+
+/// Takes the id from the file `myid`, or else from `ZOO_MY_ID`. Returns a warning if the two differ.
+fn fill_id(
+    my_id: Option<&str>,
+    default: Option<u64>,
+    flags: &mut Flags,
+) -> Result<Option<String>, ConfigError> {
+    let given = my_id.map(|text| id("ZOO_MY_ID", text)).transpose()?;
+    let stored = flags.data_dir.as_deref().map(stored_id).transpose()?.flatten();
+    flags.id = stored.or(given).or(default);
+    let is_overridden = given.is_some() && given != flags.id;
+    Ok(is_overridden
+        .then(|| "ZOO_MY_ID is ignored: the file myid in the data directory overrides it".to_owned()))
 }
 
 /// Compares `clientPort` and `clientPortAddress` with this server's entry in the list, as ZooKeeper does.
@@ -202,7 +213,8 @@ fn read(path: &Path) -> Result<Properties, SettingError> {
     Ok(properties::parse(&String::from_utf8_lossy(&bytes)))
 }
 
-/// Removes the [`JVM_VARIABLES`], and returns the system properties that they and the scripts give to ZooKeeper.
+/// Removes the [`JVM_VARIABLES`], and returns the system properties that they and the scripts give to
+/// ZooKeeper.
 fn take_jvm_options(file: Option<&Path>, environment: &mut Environment) -> Result<Properties, SettingError> {
     let (scripts, mut properties) =
         (file.map(read_scripts).transpose()?.unwrap_or_default(), Properties::new());

@@ -17,7 +17,8 @@ pub struct AuditedRequest {
     pub user: Option<String>,
     /// ZooKeeper's name of the operation.
     pub operation: &'static str,
-    /// What it changes, if that is an ACL or the members: the words after the operation, with a leading space.
+    /// What it changes, if that is an ACL or the members: the words after the operation, with a leading
+    /// space.
     pub detail: Option<String>,
     /// What became of it.
     pub outcome: AuditOutcome,

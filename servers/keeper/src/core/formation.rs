@@ -1,8 +1,8 @@
 //! A leader that is the only voter of a longer list serves nobody until the [others vote](Formation).
 //!
-//! Voters are promoted one at a time, so the first ones can elect another leader. The members do not tell it whether
-//! the ensemble has served: three voters with a list of five may as well be a running ensemble that grows. So each
-//! server remembers whether it has seen that.
+//! Voters are promoted one at a time, so the first ones can elect another leader. The members do not tell it
+//! whether the ensemble has served: three voters with a list of five may as well be a running ensemble that
+//! grows. So each server remembers whether it has seen that.
 
 use quorumkv_replica::{Formation, Timestamp};
 
@@ -22,8 +22,8 @@ impl Keeper {
         self.max_voters = replicas;
     }
 
-    /// Whether this server has yet to see its ensemble serve, since it joined or was its only voter. The host stores
-    /// that for the [next start](super::Settings::awaits_formation).
+    /// Whether this server has yet to see its ensemble serve, since it joined or was its only voter. The host
+    /// stores that for the [next start](super::Settings).
     pub(crate) const fn awaits_formation(&self) -> bool {
         self.awaits_formation
     }

@@ -41,8 +41,8 @@ pub struct Settings {
     pub read_only_mode: bool,
     /// The identity of this server among the members of its ensemble.
     pub node: NodeId,
-    /// Whether this server has yet to see its ensemble serve. If it is elected by fewer voters than a write needs
-    /// to reach a majority of the list, it then waits for more.
+    /// Whether this server has yet to see its ensemble serve. If it is elected by fewer voters than a write
+    /// needs to reach a majority of the list, it then waits for more.
     pub awaits_formation: bool,
 }
 

@@ -22,7 +22,8 @@ async fn start(ensemble: &mut Ensemble, numbers: &[u8]) {
     ensemble.start_with(numbers.iter().map(config).collect()).await;
 }
 
-/// Waits for a leader whose numbers of voters and of live learners meet a condition. Returns its slot and those.
+/// Waits for a leader whose numbers of voters and of live learners meet a condition. Returns its slot and
+/// those.
 async fn leader_with(ensemble: &Ensemble, condition: impl Fn(u8, u8) -> bool) -> (u8, [u8; 2]) {
     let begun = Instant::now();
     loop {
@@ -54,8 +55,8 @@ async fn the_first_of_five_voters_promotes_nobody_while_only_two_are_ready() {
     ensemble.stop_all().await;
 }
 
-/// The first voter's promotions end after any number, but only a list of three makes it pause at two. So the test
-/// lengthens the list afterwards.
+/// The first voter's promotions end after any number, but only a list of three makes it pause at two. So the
+/// test lengthens the list afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_voters_of_five_that_have_never_served_do_not_begin_after_a_restart() {
     let mut ensemble = single_with_list_of_five().await;

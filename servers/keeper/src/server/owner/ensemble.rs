@@ -110,7 +110,8 @@ impl Owner {
         }
     }
 
-    /// Stores whether a leader with too few voters has to wait. The first voter does so before it promotes anyone.
+    /// Stores whether a leader with too few voters has to wait. The first voter does so before it promotes
+    /// anyone.
     pub(super) fn remember_formation(&self) {
         let (provenance, awaits_formation) =
             (self.local.situation().provenance, self.keeper.awaits_formation());
