@@ -614,8 +614,6 @@ mutants! {
     ListsNotFiltered,
     /// The connections of a broker's removed user work again when its name is reused.
     RecreatedAccountRevives,
-    /// A user or an ACL is logged although a broker could not decode it.
-    AclBeforeUpgrade,
     /// A change of users or ACLs is answered before the followers have applied it.
     AclAnsweredEarly,
 

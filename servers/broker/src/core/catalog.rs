@@ -139,7 +139,7 @@ impl Account {
 }
 
 impl Catalog {
-    /// Whether the log ever had a change of the catalog, which older releases cannot decode.
+    /// Whether the log ever had a change of the catalog.
     #[must_use]
     pub const fn is_used(&self) -> bool {
         self.changes > 0

@@ -109,8 +109,6 @@ pub enum Input {
     Lagging(Vec<i32>),
     /// The replication progress of this leader's followers.
     Progress(Vec<PeerProgress>),
-    /// The members that are not known to decode changes of users and ACLs.
-    Outdated(Vec<i32>),
     /// Time has passed.
     Tick,
     /// Time has passed while no requests are read. Members of groups do not expire: their heartbeats may be waiting.

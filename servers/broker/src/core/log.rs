@@ -84,7 +84,7 @@ pub enum Change {
         /// The group id.
         group: String,
     },
-    /// Changes users and ACLs. Older releases cannot decode it, so the first waits until all members can.
+    /// Changes users and ACLs.
     Catalog(Vec<CatalogChange>),
 }
 

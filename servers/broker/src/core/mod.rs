@@ -257,7 +257,6 @@ impl Core {
             Input::ReadIndexResult(number, is_confirmed) => self.on_read_index(number, is_confirmed),
             Input::Lagging(brokers) => self.set_lagging(brokers),
             Input::Progress(followers) => self.on_progress(followers),
-            Input::Outdated(members) => self.access.set_outdated(members),
             Input::Tick => self.tick(true),
             Input::TickUnderBackpressure => self.tick(false),
         }

@@ -29,12 +29,6 @@ impl Core {
             // The client would conclude that there are no groups.
             response.error_code = ErrorCode::CoordinatorNotAvailable.number();
         }
-        // A leader of an older release cannot name the members that have to be upgraded.
-        if matches!(incoming.request, Request::CreateAcls(_) | Request::AlterUserScramCredentials(_))
-            && let Err((code, message)) = self.check_members()
-        {
-            refusal = refusals::catalog_error(&incoming.request, code, &message).unwrap_or(refusal);
-        }
         let answer = match leader.filter(|_| is_forwarded) {
             Some(leader) => Answer::Forward(Box::new(ForwardedRequest {
                 leader,

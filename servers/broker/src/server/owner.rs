@@ -41,7 +41,7 @@ use crate::storage::checkpoint::{Checkpoint, Checkpoints};
 use crate::storage::data_dir::{DataDir, InitialMembers};
 use crate::storage::transfer;
 use crate::storage::{Store, now_ms};
-use crate::wire::{Key, Request};
+use crate::wire::Request;
 
 /// Interval of the core's ticks, which expire fetches and group sessions.
 const TICK: Duration = Duration::from_millis(10);
@@ -271,7 +271,7 @@ impl Owner {
                     self.report_to_pod();
                     self.report_space();
                 }
-                _ = maintenance.tick() => self.run_maintenance(),
+                _ = maintenance.tick() => self.apply_retention(),
                 _ = membership.tick() => {
                     self.reconcile_members();
                     self.confirm_catalog();
@@ -339,11 +339,6 @@ impl Owner {
             if self.space.is_due() {
                 self.measure_space();
             }
-        }
-        if let Event::Request { incoming, .. } = &event
-            && matches!(incoming.request.key(), Key::CreateAcls | Key::AlterUserScramCredentials)
-        {
-            self.report_outdated();
         }
         self.last_request_id += 1;
         let id = RequestId(self.last_request_id);
@@ -413,9 +408,8 @@ impl Owner {
         });
     }
 
-    /// Enables compaction once possible, and applies retention.
-    fn run_maintenance(&mut self) {
-        self.allow_rewrites();
+    /// Applies retention.
+    fn apply_retention(&mut self) {
         let now = now(self.origin);
         let expired = self.store.expired(self.core.state(), now.wall_ms);
         self.core.handle(now, Input::Expired(expired));

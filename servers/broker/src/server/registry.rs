@@ -67,7 +67,6 @@ pub(super) struct Registry {
 
 /// The content of a broker's znode.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(clippy::struct_excessive_bools, reason = "other releases read them by name")]
 pub struct Registration {
     /// The broker id.
     #[serde(default)]
@@ -90,18 +89,28 @@ pub struct Registration {
     pub node: String,
     /// The peer address.
     pub peers: String,
-    /// Whether its release supports compacted segments.
-    #[serde(default)]
-    pub compacts: bool,
-    /// Whether its release can decode users and ACLs in the log.
-    #[serde(default)]
-    pub has_acls: bool,
+    #[serde(flatten, skip_deserializing)]
+    capabilities: Capabilities,
     /// Whether its data directory had no entry at its start.
     #[serde(default)]
     pub began_empty: bool,
     /// Whether its ports accept TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tls: bool,
+}
+
+/// The fields that are written only for 0.3.0. While a member's znode lacks one, a broker of 0.3.0 does not compact, or
+/// refuses users and ACLs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+struct Capabilities {
+    compacts: bool,
+    has_acls: bool,
+}
+
+impl Default for Capabilities {
+    fn default() -> Self {
+        Self { compacts: true, has_acls: true }
+    }
 }
 
 /// Why a refresh of the registry failed.
@@ -142,8 +151,7 @@ impl Registration {
             page_port,
             node: format!("{:016x}", node.get()),
             peers,
-            compacts: true,
-            has_acls: true,
+            capabilities: Capabilities::default(),
             began_empty: false,
             has_tls: false,
         }
@@ -379,5 +387,21 @@ impl Registry {
         let is_created =
             session.create_ephemeral(&path, &serde_json::to_vec(&self.me).unwrap_or_default()).await?;
         if is_created { Ok(()) } else { Err(RegistryError::Taken(self.me.id)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_capabilities_that_0_3_0_reads_are_written_and_never_read() {
+        let broker = Broker { id: 1, host: "h".to_owned(), port: 9092, rack: None };
+        let registration = Registration::new(&broker, NodeId::new(1), "h:9093".to_owned(), None);
+        let mut znode = serde_json::to_value(&registration).unwrap();
+        for field in ["compacts", "has_acls"] {
+            assert_eq!(znode.as_object_mut().unwrap().remove(field), Some(true.into()), "{field}");
+        }
+        assert_eq!(serde_json::from_value::<Registration>(znode).unwrap(), registration);
     }
 }

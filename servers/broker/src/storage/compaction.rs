@@ -50,11 +50,11 @@ fn covers(planned: &Segments, inputs: &Segments) -> bool {
 }
 
 impl Store {
-    /// The partitions of the topics that are compacted; none until [`Store::allow_rewrites`].
+    /// The partitions of the topics that are compacted.
     #[must_use]
     pub fn compacted_partitions(&self) -> Vec<PartitionId> {
         let mut ids: Vec<_> = self.partitions.read().keys().copied().collect();
-        ids.retain(|id| self.may_rewrite() && self.compaction(id.topic).is_some_and(|it| it.is_enabled));
+        ids.retain(|id| self.compaction(id.topic).is_some_and(|it| it.is_enabled));
         ids
     }
 

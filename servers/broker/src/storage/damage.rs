@@ -177,7 +177,7 @@ impl SuspectSegment {
         let offset = self.sound_until.offset;
         let is_deleted = store.partition(self.partition).is_some_and(|partition| offset < partition.start());
         self.segment.rewritten.is_some()
-            || (is_deleted && store.may_rewrite())
+            || is_deleted
             || Batch::read(copy).is_ok_and(|batch| batch.base != offset || is_compacted(copy))
     }
 

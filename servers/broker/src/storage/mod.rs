@@ -25,7 +25,6 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -62,8 +61,6 @@ pub struct Store {
     /// The checkpoints that were last sent to other brokers.
     offers: Mutex<VecDeque<Arc<transfer::Offer>>>,
     topics: RwLock<Topics>,
-    /// Whether all brokers support rewritten segments.
-    may_rewrite: AtomicBool,
     /// Held while a rewrite creates or installs files.
     rewriting: Mutex<()>,
 }
@@ -144,7 +141,6 @@ impl Store {
                 remove_partition_dir(&entry.path())?;
             }
         }
-        let may_rewrite = meta.values().flatten().any(|meta| meta.rewritten.is_some()).into();
         let mut partitions = BTreeMap::new();
         let mut topics = Topics { names: state.names.clone(), ..Default::default() };
         for (&topic, known) in &state.topics {
@@ -166,7 +162,6 @@ impl Store {
             verified: Mutex::default(),
             offers: Mutex::default(),
             topics: RwLock::new(topics),
-            may_rewrite,
             rewriting: Mutex::default(),
         })
     }
@@ -188,9 +183,6 @@ impl Store {
         let topics = opened.topics.into_inner();
         *self.topics.write() = topics;
         self.obsolete.lock().clear();
-        if opened.may_rewrite.into_inner() {
-            self.allow_rewrites();
-        }
         Ok(())
     }
 

@@ -9,7 +9,6 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -70,15 +69,6 @@ pub(super) fn superseded() -> io::Error {
 }
 
 impl Store {
-    /// Enables rewrites, once all brokers support rewritten segments.
-    pub fn allow_rewrites(&self) {
-        self.may_rewrite.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn may_rewrite(&self) -> bool {
-        self.may_rewrite.load(Ordering::Relaxed)
-    }
-
     /// Blocks rewrites from creating and installing files while a peer's checkpoint is installed.
     pub fn exclude_rewrites(&self) -> MutexGuard<'_, ()> {
         self.rewriting.lock()

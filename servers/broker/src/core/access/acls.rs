@@ -66,11 +66,11 @@ impl Core {
     }
 
     pub(in crate::core) fn create_acls(&mut self, incoming: &ClientRequest, request: &CreateAclsRequest) {
-        let (catalog, members) = (self.projected_catalog(), self.check_members());
+        let catalog = self.projected_catalog();
         let capacity = MAX_ACLS.saturating_sub(catalog.acls().count()).min(MAX_CHANGES);
         let mut added = BTreeSet::new();
         let results = request.creations.iter().map(|creation| {
-            let checked = members.clone().and_then(|()| parse(creation)).and_then(|acl| {
+            let checked = parse(creation).and_then(|acl| {
                 if catalog.contains(&acl) || added.contains(&acl) {
                     return Ok(());
                 }

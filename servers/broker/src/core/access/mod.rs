@@ -10,8 +10,8 @@ use quorumkv_protocol::Version;
 
 use super::catalog::{Catalog, CatalogChange};
 use super::log::Change;
-use super::{Answer, ApiError, ClientRequest, Core, RequestId, broker_number};
-use crate::wire::{ErrorCode, Response};
+use super::{Answer, ClientRequest, Core, RequestId, broker_number};
+use crate::wire::Response;
 
 /// Maximum number of changes per request, as in Kafka. They fit into one entry.
 const MAX_CHANGES: usize = 10_000;
@@ -24,8 +24,6 @@ const PROPAGATION_TIMEOUT_MS: u64 = 5_000;
 pub(super) struct Access {
     /// The catalog as it will be once the proposal with this number is applied.
     projected: Option<(u64, Arc<Catalog>)>,
-    /// The members that are not known to decode changes of the catalog.
-    outdated: Vec<i32>,
     pending: Vec<Pending>,
 }
 
@@ -53,34 +51,11 @@ impl Access {
     pub(super) fn projected(&self) -> Option<Arc<Catalog>> {
         self.projected.as_ref().map(|(_, catalog)| Arc::clone(catalog))
     }
-
-    pub(super) fn set_outdated(&mut self, members: Vec<i32>) {
-        self.outdated = members;
-    }
 }
 
 impl Core {
-    /// Whether the log has or will have a change of the catalog. Older releases cannot join then.
-    #[must_use]
-    pub fn uses_catalog(&self) -> bool {
-        self.state.catalog.is_used() || self.access.projected.is_some()
-    }
-
     fn projected_catalog(&self) -> Arc<Catalog> {
         self.access.projected().unwrap_or_else(|| Arc::clone(&self.state.catalog))
-    }
-
-    /// Refuses the first change while a member could not decode it.
-    pub(super) fn check_members(&self) -> Result<(), ApiError> {
-        if self.uses_catalog() || mutant!(AclBeforeUpgrade => true, else self.access.outdated.is_empty()) {
-            return Ok(());
-        }
-        let names = self.access.outdated.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-        let message = format!(
-            "the first user or ACL needs all brokers running a release that knows them: start, upgrade or \
-             remove broker {names}"
-        );
-        Err((ErrorCode::PolicyViolation, message))
     }
 
     /// Proposes the changes as one entry, and responds once the brokers have applied it.

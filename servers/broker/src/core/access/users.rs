@@ -66,7 +66,7 @@ impl Core {
         incoming: &ClientRequest,
         request: &AlterUserScramCredentialsRequest,
     ) {
-        let (catalog, members) = (self.projected_catalog(), self.check_members());
+        let catalog = self.projected_catalog();
         let mut capacity = MAX_USERS.saturating_sub(catalog.accounts().len());
         let deletions = request.deletions.iter().map(|it| (&it.name, deletion(&catalog, it)));
         let upsertions =
@@ -79,7 +79,7 @@ impl Core {
         let (mut changes, mut results) = (Vec::new(), Vec::new());
         for (name, outcome) in outcomes {
             let mut result = AlterUserScramCredentialsResult { user: name.clone(), ..Default::default() };
-            match members.clone().and(outcome) {
+            match outcome {
                 Ok(change) => changes.push(change),
                 Err((code, message)) => {
                     (result.error_code, result.error_message) = (code.number(), Some(message));

@@ -143,7 +143,7 @@ fn strangers_and_nodes_cannot_manage_acls() {
         fixture.commit_all();
         assert_eq!(fixture.produced(id).0, if fixture.principal == Principal::Node { REFUSED } else { 0 });
     }
-    assert!(!fixture.core.uses_catalog());
+    assert!(!fixture.core.state.catalog.is_used() && fixture.core.access.projected().is_none());
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn metadata_creates_and_reveals_only_what_is_permitted() {
 #[test]
 fn every_deliberate_bug_in_the_rights_is_found() {
     use quorumkv_mutants::{Mutant, switch_for_this_thread};
-    let witnesses: [(Mutant, fn()); 17] = [
+    let witnesses: [(Mutant, fn()); 16] = [
         (Mutant::AllowBeatsDeny, acls_follow_the_rules_of_kafka),
         (Mutant::DenialImpliesDescribe, acls_follow_the_rules_of_kafka),
         (Mutant::LiteralAclIsPrefix, acls_follow_the_rules_of_kafka),
@@ -246,7 +246,6 @@ fn every_deliberate_bug_in_the_rights_is_found() {
         (Mutant::TopicIdUnchecked, matrix::every_request_needs_exactly_its_rights),
         (Mutant::ListsNotFiltered, matrix::lists_have_only_what_the_user_may_describe),
         (Mutant::RecreatedAccountRevives, catalog::a_removed_user_stays_removed_if_its_name_returns),
-        (Mutant::AclBeforeUpgrade, catalog::the_first_change_waits_for_outdated_members),
         (Mutant::AclAnsweredEarly, catalog::a_change_is_answered_when_the_followers_have_applied_it),
     ];
     for (mutant, witness) in witnesses {

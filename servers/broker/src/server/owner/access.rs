@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quorumkv_secure::{Event, Mode, Record, Security};
 use tokio::sync::{oneshot, watch};
 
-use super::{Owner, now};
-use crate::core::{AuditRecord, Input, broker_number};
+use super::Owner;
+use crate::core::AuditRecord;
 use crate::directory::Published;
 
 /// The owner's side of the [`crate::directory::Directory`].
@@ -41,21 +41,6 @@ impl Owner {
             }
             is_new
         });
-    }
-
-    /// Tells the core which members have not registered support for users and ACLs.
-    pub(super) fn report_outdated(&mut self) {
-        let Some(brokers) = &self.brokers else { return };
-        let brokers = brokers.borrow().clone();
-        // A registered broker may be about to become a member.
-        let mut outdated: Vec<i32> = brokers.values().filter(|it| !it.has_acls).map(|it| it.id).collect();
-        let members = self.core.state().members.members().map(|member| member.node);
-        let is_absent =
-            |node: &_| *node != self.host.peers.me && !brokers.values().any(|it| it.node() == Some(*node));
-        outdated.extend(members.filter(is_absent).map(broker_number));
-        outdated.sort_unstable();
-        outdated.dedup();
-        self.core.handle(now(self.origin), Input::Outdated(outdated));
     }
 
     pub(super) fn audit(&self, records: &[AuditRecord], unreached: &[i32]) {

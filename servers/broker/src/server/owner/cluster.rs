@@ -10,8 +10,8 @@ use crate::server::tasks;
 use crate::wire::address;
 
 impl Owner {
-    /// On the leader, adds every registered broker as a member, unless it could not decode the log. In a
-    /// StatefulSet, it adds only the pods that are to stay, and removes the others.
+    /// On the leader, adds every registered broker as a member. In a StatefulSet, it adds only the pods that
+    /// are to stay, and removes the others.
     pub(super) fn reconcile_members(&mut self) {
         let Some(brokers) = self.brokers.as_ref().filter(|_| self.core.leads()) else { return };
         self.report_to_pod();
@@ -25,7 +25,6 @@ impl Owner {
         let found = brokers
             .borrow()
             .values()
-            .filter(|broker| broker.has_acls || !self.core.uses_catalog())
             .filter(|broker| is_wanted(broker.id))
             .filter_map(|broker| Some((u8::try_from(broker.id).ok()?, broker.peers.clone(), broker.node()?)))
             .collect();
@@ -54,21 +53,6 @@ impl Owner {
     pub(super) fn report_progress(&mut self) {
         if self.core.leads() {
             self.core.handle(now(self.origin), Input::Progress(self.host.replica().progress()));
-        }
-    }
-
-    /// Older releases can neither open nor repair rewritten segments, so rewrites wait until every member has
-    /// registered support for them.
-    pub(super) fn allow_rewrites(&self) {
-        let members = &self.core.state().members;
-        let are_upgraded = self.brokers.as_ref().is_none_or(|brokers| {
-            let brokers = brokers.borrow();
-            members
-                .members()
-                .all(|member| brokers.values().any(|it| it.compacts && it.node() == Some(member.node)))
-        });
-        if are_upgraded && !members.voters.is_empty() {
-            self.store.allow_rewrites();
         }
     }
 

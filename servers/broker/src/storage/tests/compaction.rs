@@ -193,11 +193,9 @@ fn a_tombstone_outlives_a_batch_that_cannot_be_opened() {
 }
 
 #[test]
-fn compaction_waits_for_the_upgrade_the_minimum_lag_and_the_dirty_ratio() {
+fn compaction_waits_for_the_minimum_lag_and_the_dirty_ratio() {
     let lags = [("min.compaction.lag.ms", "3600000"), ("max.compaction.lag.ms", "36000000")];
     let mut data = TestStore::compacted(&[lags[0], lags[1], ("segment.bytes", "1048576")]);
-    assert_eq!(data.store.compacted_partitions(), []);
-    data.store.allow_rewrites();
     assert_eq!(data.store.compacted_partitions(), [ID]);
     let append = |data: &mut TestStore, keys: Range<u8>| {
         keys.for_each(|key| _ = data.append_batch(&single(&[key], &vec![0; 600_000], -1)));

@@ -109,7 +109,7 @@ fn invalid_acls_and_credentials_are_refused() {
         assert_eq!(fixture.outcome(upsert(upsertions.clone())).0, code, "{upsertions:?}");
     }
     assert_eq!(fixture.outcome(remove("web")).0, 91);
-    assert!(!fixture.core.uses_catalog());
+    assert!(!fixture.core.state.catalog.is_used() && fixture.core.access.projected().is_none());
 }
 
 #[test]
@@ -142,24 +142,6 @@ pub(super) fn a_removed_user_stays_removed_if_its_name_returns() {
     fixture.administered(upsert(vec![upsertion("web")]));
     let id = fixture.fetch(0, 0, "");
     assert!(matches!(fixture.answer(id), Some(Answer::Close(_))));
-}
-
-#[test]
-pub(super) fn the_first_change_waits_for_outdated_members() {
-    let mut fixture = Fixture::new();
-    fixture.core.handle(fixture.now, Input::Outdated(vec![2, 3]));
-    for request in [upsert(vec![upsertion("web")]), create(&[allow(Operation::Read, "t")])] {
-        let (code, message) = fixture.outcome(request);
-        assert!(code == 44 && message.ends_with("broker 2, 3"), "{code} {message}");
-    }
-    let mut follower = Fixture::new();
-    follower.core.handle(follower.now, Input::SteppedDown);
-    follower.core.handle(follower.now, Input::Outdated(vec![2]));
-    assert_eq!(follower.outcome(upsert(vec![upsertion("web")])).0, 44, "the leader may be the outdated one");
-    fixture.core.handle(fixture.now, Input::Outdated(Vec::new()));
-    assert_eq!(fixture.outcome(upsert(vec![upsertion("web")])).0, 0);
-    fixture.core.handle(fixture.now, Input::Outdated(vec![2]));
-    assert_eq!(fixture.outcome(remove("web")).0, 0, "a broker that is down does not prevent a revocation");
 }
 
 #[test]
