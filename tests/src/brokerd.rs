@@ -90,6 +90,11 @@ impl Cluster {
         format!("127.0.0.1:{}", self.brokers[at].port.port())
     }
 
+    /// The address at which the other brokers reach one.
+    pub fn peer_address(&self, at: usize) -> String {
+        format!("127.0.0.1:{}", self.brokers[at].peers.port())
+    }
+
     /// The log of a broker, across restarts.
     pub fn log(&self, at: usize) -> String {
         self.brokers[at].process.log()

@@ -299,7 +299,7 @@ impl Handshake {
         node: NodeId,
         peers: &Peers<E, P>,
     ) -> Result<(), ConnectionError> {
-        let stopping = self.stopping.clone();
+        let (stopping, version) = (self.stopping.clone(), self.version);
         let handshake = self.check_member(node).await?;
         let Some((inbound, replies)) = peers.routes.accept(node) else {
             return Err(handshake
@@ -310,7 +310,7 @@ impl Handshake {
         let (mut reader, writer) = handshake.accept().await?;
         reader.set_limit(limit, None);
         stopping
-            .run_until_cancelled(links::serve(peers, node, inbound, replies, reader, writer))
+            .run_until_cancelled(links::serve(peers, node, version, inbound, replies, reader, writer))
             .await
             .map_or(Ok(()), Err)
     }

@@ -10,7 +10,7 @@ use quorumkv_net::Backoff;
 use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::frame::LARGE_FRAME_LIMIT;
 use quorumkv_protocol::frame::PEER_FRAME_LIMIT;
-use quorumkv_protocol::hello::{Hello, Role};
+use quorumkv_protocol::hello::{AUXILIARY, Hello, HelloError, Role};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage, Vote};
@@ -291,6 +291,7 @@ async fn write<P: Payload>(
 pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     peers: &Peers<E, P>,
     from: NodeId,
+    version: u16,
     inbound: Inbound<P>,
     replies: Receiver<OutgoingFrame<P>>,
     mut reader: Reader,
@@ -299,7 +300,7 @@ pub async fn serve<E: OwnerEvent<P>, P: Payload>(
     reader.notify(report_liveness(from, peers.events.clone()));
     let traffic = peers.routes.traffic.with(from);
     tokio::select! {
-        ended = read_requests(reader, from, &inbound, &peers.events, &traffic) => ended,
+        ended = read_requests(reader, from, version, &inbound, &peers.events, &traffic) => ended,
         ended = write(writer, replies, &traffic, None) => ended,
     }
 }
@@ -308,6 +309,7 @@ pub async fn serve<E: OwnerEvent<P>, P: Payload>(
 async fn read_requests<E: OwnerEvent<P>, P: Payload>(
     mut reader: Reader,
     from: NodeId,
+    version: u16,
     inbound: &Inbound<P>,
     events: &Sender<E>,
     traffic: &PeerTraffic,
@@ -319,6 +321,9 @@ async fn read_requests<E: OwnerEvent<P>, P: Payload>(
                     return ConnectionError::Closed;
                 }
             }
+            Ok(_) if version == AUXILIARY.highest => {
+                return refuse_old_link::<P>(reader, from, traffic).await;
+            }
             Ok(mut envelope) if !envelope.body.is_reply() => {
                 if !inbound.mark(&mut envelope) {
                     return ConnectionError::Refused("correlation id is too large".to_owned());
@@ -329,6 +334,22 @@ async fn read_requests<E: OwnerEvent<P>, P: Payload>(
             }
             Ok(_) => return ConnectionError::Refused("expected a request, received a reply".to_owned()),
             Err(error) => return error,
+        }
+    }
+}
+
+/// Discards the requests of a node from before 0.3.0. Its link makes the same offer as the keepalives of
+/// 0.3.0, so only its first request reveals it. The connection stays open, because the node would reconnect
+/// at once.
+async fn refuse_old_link<P: Payload>(
+    mut reader: Reader,
+    from: NodeId,
+    traffic: &PeerTraffic,
+) -> ConnectionError {
+    tracing::warn!(peer = %from, "refused a link: {}", HelloError::Version { theirs: AUXILIARY });
+    loop {
+        if let Err(error) = frames::receive_entries::<PeerEnvelope<P>>(&mut reader, &traffic.received).await {
+            return error;
         }
     }
 }

@@ -6,5 +6,6 @@ mod forwarding;
 mod goals;
 mod limits;
 mod lost_files;
+mod old_peers;
 mod operations;
 mod secure;
