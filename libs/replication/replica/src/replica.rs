@@ -224,11 +224,7 @@ impl<M: Machine> Replica<M> {
                 self.on_append(from, correlation, append, |reply| VoteReply::Write(reply).into());
             }
             PeerMessage::VoteReply(VoteReply::Granted { epoch, last, committed }) => {
-                if let Role::Candidate(candidate) = &mut self.role {
-                    candidate.on_granted(&mut self.core, from, epoch, last, committed);
-                } else {
-                    self.core.syncs.promises_received(self.core.now, epoch);
-                }
+                self.on_granted(from, epoch, last, committed);
             }
             PeerMessage::VoteReply(VoteReply::Write(reply)) => self.on_append_reply(from, &reply),
             PeerMessage::VoteReply(VoteReply::Refused { epoch, promise })

@@ -4,7 +4,7 @@ use std::mem;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{PeerMessage, VoteReply};
-use quorumkv_protocol::{EntryId, Epoch, NodeId};
+use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
 
 use super::{Replica, Role};
 use crate::candidate::Candidate;
@@ -68,6 +68,19 @@ impl<M: Machine> Replica<M> {
         let granted = VoteReply::Granted { epoch, last, committed: self.core.committed }.into();
         mutant!(PromiseNotDurable => self.core.out.reply(from, correlation, granted),
             else self.core.out.reply_when_durable(from, correlation, granted));
+    }
+
+    /// A voter has promised `epoch`, and has this last entry.
+    pub(super) fn on_granted(&mut self, from: NodeId, epoch: Epoch, last: EntryId, committed: Version) {
+        let Role::Candidate(candidate) = &mut self.role else {
+            return self.core.syncs.promises_received(self.core.now, epoch);
+        };
+        // An older copy has forgotten the epochs that it opened later. Its next campaign has a higher one.
+        let is_spent = self.core.restored_from_copies && candidate.epoch == epoch && last.epoch == epoch;
+        if is_spent {
+            return self.step_down(StepDownReason::Fenced { by: epoch });
+        }
+        candidate.on_granted(&mut self.core, from, epoch, last, committed);
     }
 
     /// Follows the leader of an epoch that is not below the promise. Returns false if that is this node
