@@ -12,7 +12,7 @@ use fastrand::Rng;
 use quorumkv_driver::{Driver, Host, Payload, ReplicaInput, StateMachine};
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Change;
-use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
+use quorumkv_protocol::peer::{PeerEnvelope, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, NodeId, Version};
 use quorumkv_replica::{Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
 
@@ -92,6 +92,16 @@ pub(crate) trait Cluster: Sized {
     fn before_apply(&mut self, id: NodeId, entries: &[Arc<Entry<Payload<Self::Machine>>>]);
     fn on_notice(&mut self, id: NodeId, notice: &Notice);
     fn on_removed(&mut self, id: NodeId);
+
+    /// Whether the first server knows the address of the second, and passes its handshake.
+    fn can_dial(&self, _: Pair) -> bool {
+        true
+    }
+
+    /// Hands a peer's message to a server.
+    fn receive(&mut self, id: NodeId, from: NodeId, envelope: PeerEnvelope<Payload<Self::Machine>>) {
+        self.tell_replica(id, Input::Message { from, envelope });
+    }
 
     fn timestamp(&self) -> Timestamp {
         Timestamp::from_micros(self.now())

@@ -50,11 +50,11 @@ fn clusters_survive_chaos_and_agree_after_it() {
 
 #[test]
 fn years_end_with_the_seed_that_completes_them() {
-    // These are 63 s, and a run of brokers has 32.
-    let arguments = ["--brokers", "--years", "0.000002", "--jobs", "1", "--json"];
+    // These are 63 s, and a run of databases has 28.
+    let arguments = ["--databases", "--years", "0.000002", "--jobs", "1", "--json"];
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(arguments).output().expect("sim starts");
     let totals = String::from_utf8_lossy(&output.stdout);
-    assert!(totals.starts_with(r#"{"passed":2,"simulated_seconds":64,"#), "{output:?}");
+    assert!(totals.starts_with(r#"{"passed":3,"simulated_seconds":84,"#), "{output:?}");
 }
 
 /// Seeds of ensembles of keepers that every run of the tests tries, of about 55 simulated seconds each.
@@ -77,7 +77,7 @@ fn ensembles_of_keepers_keep_what_they_promise_to_their_clients() {
     );
 }
 
-/// Seeds of clusters of brokers that every run of the tests tries, of 32 simulated seconds each.
+/// Seeds of clusters of brokers that every run of the tests tries, of about 42 simulated seconds each.
 const CLUSTERS: u64 = 200;
 
 #[test]
@@ -93,7 +93,8 @@ fn clusters_of_brokers_keep_what_they_promise_to_producers_and_consumers() {
             && total.settings > CLUSTERS
             && total.leaders > 2 * CLUSTERS
             && total.snapshots > 0
-            && total.disks_lost > 0,
+            && total.disks_lost > 0
+            && !total.disasters.contains(&0),
         "the runs have too little coverage: {total}"
     );
 }

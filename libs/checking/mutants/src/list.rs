@@ -413,6 +413,46 @@ mutants! {
     /// A batch counts as compacted although it has kept a superseded record.
     UnfilteredBatchClean,
 
+    // The disasters of brokers (docs/brokerd/recovery.md).
+    /// Brokers look for each other only at the addresses in the log.
+    MovedBrokersNotLocated,
+    /// A broker is rescued while a quorum runs.
+    BrokerRescuedBesideQuorum,
+    /// The registry keeps the first voters of a cluster of brokers.
+    VotersNotPublished,
+    /// The rescue of a broker omits the entries after its checkpoint.
+    RescueDropsLogTail,
+    /// A rescued broker leaves the old cluster in the registry.
+    RescueKeepsOldCluster,
+    /// A rescued broker serves before the others have its data.
+    RescuedBrokerServesAlone,
+    /// A rescued broker promotes so few others that they can serve on a minority of the disks.
+    RescuePromotesTooFew,
+    /// A broker with the data of a replaced cluster keeps running.
+    SupersededBrokerRuns,
+    /// A broker that is down counts as one without data.
+    SilentBrokerIsEmpty,
+    /// A broker that runs with its data counts as one without.
+    IntactBrokerIsEmpty,
+    /// Empty brokers wait forever for members that have lost their disks.
+    EmptyBrokersKeepWaiting,
+    /// An empty broker does not join the cluster that replaces the one it has waited for.
+    EmptyBrokerKeepsCluster,
+    /// A broker has no start counter.
+    BrokerStartsNotCounted,
+    /// A broker takes part with a directory that is known to be an older copy.
+    BrokerCopyVotes,
+    /// A broker votes before the registry has judged its directory.
+    UnconfirmedBrokerVotes,
+    /// A broker with an older copy keeps waiting although the others can restore it.
+    BrokerCopyNeverReplaced,
+    /// Brokers keep waiting although all have older copies.
+    BrokerCopiesKeepWaiting,
+    /// A quorum of older copies elects a broker without the latest copy.
+    BrokerCopiesElectByQuorum,
+    /// A candidate with an older copy insists on an epoch that it has opened since the copy was made.
+    CopyReopensEpoch,
+
     // Ordered SQL (docs/sequeld/design.md).
     /// Sequences that advanced without a commit are not restored.
     SequencesNotRestored,

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use quorumkv_links::Dialer;
 use quorumkv_protocol::ClusterId;
+use quorumkv_replica::Timestamp;
 use quorumkv_scaling::Pod;
 use quorumkv_server::Tasks;
 use quorumkv_server::listener::Listener;
-use quorumkv_zookeeper::Access;
 use tokio::sync::watch;
-use tokio::time::{interval, timeout};
+use tokio::time::{Instant, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::owner::Enrolment;
+use super::enrolment::Enrolment;
+use super::session::{self, LocalHost};
 use super::standing::Standing;
 use super::{Attempt, Cluster, Config, StartError};
 use crate::core::Broker;
@@ -23,9 +24,6 @@ use crate::storage::rescue;
 
 /// How often a broker logs that it is waiting for the others.
 const REPORT: Duration = Duration::from_secs(10);
-
-/// How long a start waits for the registry. Without its verdict, the broker follows a leader, but elects none.
-const VERDICT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The result of joining the cluster.
 pub(super) struct Discovery {
@@ -64,25 +62,26 @@ pub(super) async fn join(
     let (to_first, first) = watch::channel(None);
     let (report, reported) = watch::channel(Report::default());
     let (known, rescue) = (data_dir.identity.first.as_ref(), data_dir.identity.rescue);
+    let mut registration = Registration::new(me, data_dir.node(), address, page_port).secured(security);
+    // Opening the storage reports a directory that cannot be read.
+    registration.began_empty = rescue::has_entries(data_dir).is_ok_and(|has_entries| !has_entries);
     let registry = Registry {
-        servers: cluster.servers.clone(),
-        root: cluster.root.clone(),
-        access: Access::server(security, &cluster.root, &["brokers"]),
+        host: LocalHost::new(data_dir.starts()),
         size: cluster.size,
-        me: Registration {
-            // Opening the storage reports a directory that cannot be read.
-            began_empty: rescue::has_entries(data_dir).is_ok_and(|has_entries| !has_entries),
-            ..Registration::new(me, data_dir.node(), address, page_port).secured(security)
-        },
+        me: registration,
         node: data_dir.node(),
         known: known.map(|first| (ClusterId::new(first.cluster), first.configuration())),
         replaces: rescue.and_then(|rescue| rescue.replaces).map(ClusterId::new),
-        starts: data_dir.starts(),
         counted: None,
         findings: Findings { brokers: to_brokers, first: to_first, standing: attempt.standing.clone() },
         report: reported,
     };
-    tasks.spawn(registry.run(stopping.clone()));
+    tasks.spawn(session::run(
+        registry,
+        session::config(cluster, security),
+        cluster.root.clone(),
+        stopping.clone(),
+    ));
     if let Some(pod) = config.pod.clone() {
         tasks.spawn_until(stopping.clone(), pod.follow());
     }
@@ -93,21 +92,26 @@ pub(super) async fn join(
         return Ok(None);
     }
     let members_path = format!("{}/brokers/members", cluster.root);
-    let enrolment = Enrolment::new(standing, report, members_path, rescue.map(|_| cluster.size));
+    let enrolment =
+        Enrolment::new(standing, report, members_path, rescue.map(|_| cluster.size), Timestamp::ZERO);
     let (pod, stopping, tasks) = (config.pod.clone(), stopping.clone(), attempt.peer_tasks.clone());
     Ok(Some(Discovery { brokers, enrolment, listener, dialer, pod, stopping, tasks }))
 }
 
-/// Waits for the registry's verdict on a directory. Only a rescue, which has to replace the record of the members,
-/// cannot start without one.
-async fn may_continue(standing: &mut watch::Receiver<Standing>, is_rescued: bool) -> bool {
-    let patience = if is_rescued { Duration::MAX } else { VERDICT_PATIENCE };
-    let _ = timeout(patience, standing.wait_for(|it| *it != Standing::Unknown)).await;
-    while *standing.borrow() == Standing::OlderCopy {
-        tracing::warn!("{}", Standing::OlderCopy.objection().unwrap_or_default());
-        let _ = timeout(REPORT, standing.wait_for(|it| *it != Standing::OlderCopy)).await;
+/// Waits for the registry's verdict on a directory.
+async fn may_continue(standings: &mut watch::Receiver<Standing>, is_rescued: bool) -> bool {
+    let began = Instant::now();
+    loop {
+        let standing = *standings.borrow();
+        let patience = standing.patience(is_rescued).saturating_sub(began.elapsed());
+        if patience.is_zero() {
+            return standing.objection().is_none();
+        }
+        if let Some(objection) = standing.objection() {
+            tracing::warn!("{objection}");
+        }
+        let _ = timeout(patience.min(REPORT), standings.wait_for(|it| *it != standing)).await;
     }
-    standing.borrow().objection().is_none()
 }
 
 async fn learn_members(

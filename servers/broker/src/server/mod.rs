@@ -3,17 +3,20 @@
 pub mod client;
 mod connection;
 mod discovery;
+pub mod enrolment;
 pub(crate) mod envelope;
 mod fetches;
 mod frames;
 mod owner;
 mod peers;
-mod records;
+pub mod records;
 mod recovery;
 pub mod registry;
 mod repair;
-mod standing;
+mod session;
+pub mod standing;
 mod tasks;
+pub mod znodes;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -25,10 +25,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::access::Access;
-pub(super) use self::registry::Enrolment;
 use self::space::SpaceMonitor;
 use super::StartError;
 use super::discovery::Discovery;
+use super::enrolment::{Enrolment, LEADER_SILENCE};
 use super::peers::PeerListener;
 use super::tasks::TaskResult;
 use crate::console::inspector::Query;
@@ -57,9 +57,6 @@ const MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the view for the console and the metrics is refreshed.
 const VIEW_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A broker that has not heard from the leader for this long is not ready.
-const LEADER_SILENCE: Duration = Duration::from_secs(2);
 
 /// Maximum number of events handled before their effects are executed.
 const MAX_EVENTS_PER_TURN: usize = 1_024;

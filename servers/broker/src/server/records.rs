@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use quorumkv_links::starts::Starts;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, NodeId};
-use quorumkv_zookeeper::{OperationError, Session};
 use serde::{Deserialize, Serialize};
 
 use super::registry::{Bootstrap, Registration, parse_hex};
 use super::standing::Census;
+use super::znodes::{ANY_VERSION, OperationError, Znodes};
 
 /// The content of the znode `brokers/members`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,10 +44,10 @@ impl MembersRecord {
     }
 
     /// A new cluster of these brokers.
-    pub(super) fn founded_by(brokers: &BTreeMap<i32, Registration>) -> Self {
+    pub(super) fn founded_by(brokers: &BTreeMap<i32, Registration>, cluster: ClusterId) -> Self {
         let members =
             brokers.values().map(|it| MemberRecord { node: it.node.clone(), address: it.peers.clone() });
-        Self { cluster: hex(rand::random()), members: members.collect(), voters: Vec::new() }
+        Self { cluster: hex(cluster.get()), members: members.collect(), voters: Vec::new() }
     }
 
     pub(super) fn with_voters(&self, voters: &[NodeId]) -> Self {
@@ -70,13 +71,37 @@ impl MembersRecord {
     }
 }
 
-/// The znodes below a chroot.
-pub(super) struct Records<'a> {
-    pub(super) session: &'a Session,
-    pub(super) root: &'a str,
+/// The registry's answer to a rescue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RescueVerdict {
+    /// The rescue may take the place of this cluster, if the registry names one.
+    Replaces(Option<ClusterId>),
+    /// A majority of the other voters is registered.
+    HasQuorum,
 }
 
-impl Records<'_> {
+/// The znodes below a chroot.
+#[derive(Debug)]
+pub struct Records<'a, Z> {
+    /// The session that reads and writes them.
+    pub session: &'a Z,
+    /// The chroot: empty, or a path.
+    pub root: &'a str,
+}
+
+impl<Z: Znodes> Records<'_, Z> {
+    /// Judges a rescue from the directory of `survivor`.
+    ///
+    /// # Errors
+    /// ZooKeeper cannot be read.
+    pub async fn judge_rescue(&self, survivor: NodeId) -> Result<RescueVerdict, OperationError> {
+        let Some((record, _)) = self.members().await? else { return Ok(RescueVerdict::Replaces(None)) };
+        let census = self.census(&record).await?;
+        let has_quorum =
+            mutant!(BrokerRescuedBesideQuorum => false, else census.has_quorum_without(survivor));
+        Ok(if has_quorum { RescueVerdict::HasQuorum } else { RescueVerdict::Replaces(record.cluster()) })
+    }
+
     pub(super) fn path(&self, name: &str) -> String {
         format!("{}/brokers/{name}", self.root)
     }
@@ -86,8 +111,9 @@ impl Records<'_> {
         for name in self.session.children(&ids).await?.unwrap_or_default() {
             let Some((data, _)) = self.session.read(&format!("{ids}/{name}")).await? else { continue };
             // Other programs may have created znodes here.
-            if let (Ok(id), Ok(broker)) = (name.parse(), serde_json::from_slice::<Registration>(&data)) {
-                found.insert(id, Registration { id, ..broker });
+            if let (Ok(id), Ok(mut broker)) = (name.parse(), serde_json::from_slice::<Registration>(&data)) {
+                broker.id = id;
+                found.insert(id, broker);
             }
         }
         Ok(found)
@@ -149,5 +175,3 @@ impl Records<'_> {
         self.path(&format!("starts/{}", hex(node.get())))
     }
 }
-
-const ANY_VERSION: i32 = -1;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_protocol::ClusterId;
-use quorumkv_zookeeper::{Access, establish};
+use quorumkv_zookeeper::establish;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use super::records::Records;
-use super::registry::{self, SESSION_TIMEOUT};
-use super::standing::Standing;
-use super::{Cluster, Config, StartError};
+use super::records::{Records, RescueVerdict};
+use super::registry::SESSION_TIMEOUT;
+use super::standing::{Remedy, Standing};
+use super::{Cluster, Config, StartError, session};
 use crate::storage::data_dir::DataDir;
 use crate::storage::rescue;
 
@@ -54,8 +54,7 @@ async fn replaced_cluster(
     cluster: &Cluster,
     source: &DataDir,
 ) -> Result<Option<ClusterId>, StartError> {
-    let access = Access::server(&config.security, &cluster.root, &["brokers"]);
-    let (settings, pace) = (registry::session_config(&cluster.servers, access), Arc::default());
+    let (settings, pace) = (session::config(cluster, &config.security), Arc::default());
     tracing::info!("asking ZooKeeper whether the cluster still has a quorum");
     let session = loop {
         if let Ok(session) = establish(&settings, &pace, None).await {
@@ -67,9 +66,10 @@ async fn replaced_cluster(
     let deadline = Instant::now() + SESSION_TIMEOUT * 2;
     let unreadable = |error| refusal(source.path(), &format!("ZooKeeper cannot be read: {error}"));
     let replaced = loop {
-        let Some((record, _)) = records.members().await.map_err(unreadable)? else { break Ok(None) };
-        if !records.census(&record).await.map_err(unreadable)?.has_quorum_without(source.node()) {
-            break Ok(record.cluster());
+        if let RescueVerdict::Replaces(cluster) =
+            records.judge_rescue(source.node()).await.map_err(unreadable)?
+        {
+            break Ok(cluster);
         }
         if Instant::now() >= deadline {
             let why = "a majority of the brokers runs: remove the flag to join them, or stop them first";
@@ -84,19 +84,19 @@ async fn replaced_cluster(
 /// Prepares a directory that the registry has objected to for the next attempt to start, if that can succeed.
 pub(super) fn act_on(standing: Standing, config: &Config) -> Result<(), StartError> {
     let mut data_dir = DataDir::open(&config.data_dir, config.id)?;
-    match standing {
-        Standing::Replaceable => {
+    // A copy is set aside even if its log cannot be read.
+    let has_entries = standing != Standing::Superseded || rescue::has_entries(&data_dir)?;
+    match standing.remedy(has_entries) {
+        Remedy::SetAside => {
             let aside = data_dir.set_aside()?;
             tracing::warn!(
                 "the data directory was an older copy: joining as a new broker. Delete {} when it is no longer needed",
                 aside.display()
             );
         }
-        Standing::Superseded if rescue::has_entries(&data_dir)? => {
-            return Err(StartError::Aborted(standing.objection().unwrap_or_default().to_owned()));
-        }
-        Standing::Superseded => data_dir.forget_cluster()?,
-        Standing::Unknown | Standing::Current | Standing::OnlyCopies | Standing::OlderCopy => {}
+        Remedy::Exit => return Err(StartError::Aborted(standing.objection().unwrap_or_default().to_owned())),
+        Remedy::ForgetCluster => data_dir.forget_cluster()?,
+        Remedy::Retry => {}
     }
     Ok(())
 }

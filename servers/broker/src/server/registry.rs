@@ -10,59 +10,68 @@
 //! unavailable a broker uses the last list that it read.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
 use std::time::Duration;
 
-use quorumkv_links::starts::{COUNT_INTERVAL, MAX_STOP_DELAY, StartVerdict, Starts, StartsFile};
+use quorumkv_links::starts::{COUNT_INTERVAL, StartVerdict, Starts};
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, NodeId};
+use quorumkv_replica::Timestamp;
 use quorumkv_secure::{Mode, Security};
-use quorumkv_zookeeper::{Access, Config, ConnectString, OperationError, Reminder, Session, establish};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::records::{MembersRecord, Records};
 use super::standing::Standing;
+use super::znodes::{OperationError, Znodes};
 use crate::core::Broker;
 use crate::wire::address;
 
 /// The session timeout, after which a silent broker is deregistered.
-pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often the broker list is polled.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// The pause between two refreshes.
+pub const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Timeout of one operation.
-const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
+/// What a [`Registry`] needs of its broker's machine.
+pub trait Host {
+    /// The start counter in the data directory; 0 if there is none.
+    fn starts(&self) -> u64;
 
-/// How long a stopping broker waits for its session to close.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+    /// Stores the start counter durably.
+    fn write_starts(&self, count: u64) -> impl Future<Output = io::Result<()>>;
 
-/// The address of the registry, and the broker that registers.
+    /// A monotonic time.
+    fn now(&self) -> Timestamp;
+
+    /// A random id for a new cluster.
+    fn new_cluster(&self) -> ClusterId;
+}
+
+/// A broker's side of the registry. All its IO goes through [`Host`] and [`Znodes`], so the simulator runs it
+/// too.
 #[derive(Debug)]
-pub(super) struct Registry {
-    pub(super) servers: ConnectString,
-    /// The chroot: empty, or a path.
-    pub(super) root: String,
-    /// TLS and the login at ZooKeeper.
-    pub(super) access: Access,
+pub struct Registry<H> {
+    /// The broker's machine.
+    pub host: H,
     /// The number of brokers that form a new cluster.
-    pub(super) size: usize,
-    pub(super) me: Registration,
-    pub(super) node: NodeId,
+    pub size: usize,
+    /// The content of this broker's znode.
+    pub me: Registration,
+    /// This broker.
+    pub node: NodeId,
     /// The cluster that this broker belongs to, if known.
-    pub(super) known: Option<Bootstrap>,
+    pub known: Option<Bootstrap>,
     /// The cluster whose place that one takes, after a rescue.
-    pub(super) replaces: Option<ClusterId>,
-    pub(super) starts: StartsFile,
-    /// When the start counter last grew under a leader.
-    pub(super) counted: Option<Instant>,
-    pub(super) findings: Findings,
-    pub(super) report: watch::Receiver<Report>,
+    pub replaces: Option<ClusterId>,
+    /// When the start counter last grew under a leader, in this session.
+    pub counted: Option<Timestamp>,
+    /// The channels to the broker.
+    pub findings: Findings,
+    /// The channel from the broker.
+    pub report: watch::Receiver<Report>,
 }
 
 /// The content of a broker's znode.
@@ -99,8 +108,8 @@ pub struct Registration {
     pub has_tls: bool,
 }
 
-/// The fields that are written only for 0.3.0. While a member's znode lacks one, a broker of 0.3.0 does not compact, or
-/// refuses users and ACLs.
+/// The fields that are written only for 0.3.0. While a member's znode lacks one, a broker of 0.3.0 does not
+/// compact, or refuses users and ACLs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 struct Capabilities {
     compacts: bool,
@@ -115,9 +124,11 @@ impl Default for Capabilities {
 
 /// Why a refresh of the registry failed.
 #[derive(Debug, Error)]
-enum RegistryError {
+pub enum RegistryError {
+    /// An operation has failed.
     #[error(transparent)]
     ZooKeeper(#[from] OperationError),
+    /// The broker id is in use.
     #[error("another broker with id {0} is registered: each needs a unique --id")]
     Taken(i32),
 }
@@ -198,67 +209,30 @@ pub type Bootstrap = (ClusterId, Configuration);
 
 /// What a registry tells the broker.
 #[derive(Debug)]
-pub(super) struct Findings {
-    pub(super) brokers: watch::Sender<BTreeMap<i32, Registration>>,
+pub struct Findings {
+    /// The registered brokers.
+    pub brokers: watch::Sender<BTreeMap<i32, Registration>>,
     /// The initial members, once they are decided.
-    pub(super) first: watch::Sender<Option<Bootstrap>>,
-    pub(super) standing: watch::Sender<Standing>,
+    pub first: watch::Sender<Option<Bootstrap>>,
+    /// The verdict on the data directory.
+    pub standing: watch::Sender<Standing>,
 }
 
 /// What the broker tells the registry.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Report {
+pub struct Report {
     /// Whether it has had a leader since its start.
     pub(super) is_led: bool,
     /// The committed voters, if it leads.
     pub(super) voters: Option<Vec<NodeId>>,
 }
 
-pub(super) fn session_config(servers: &ConnectString, access: Access) -> Config {
-    Config {
-        connect: servers.clone(),
-        session_timeout: SESSION_TIMEOUT,
-        operation_timeout: ZOOKEEPER_TIMEOUT,
-        access,
-    }
-}
-
-impl Registry {
-    /// Keeps this broker registered until `stopping` is cancelled.
-    pub(super) async fn run(mut self, stopping: CancellationToken) {
-        let (config, root) = (session_config(&self.servers, self.access.clone()), self.root.clone());
-        let (pace, mut reminder) = (Arc::default(), Reminder::default());
-        let mut current: Option<Session> = None;
-        let keep_registered = async {
-            loop {
-                let earlier = current.take().map(|broken| broken.info());
-                // An expired session is followed by a new one.
-                let Ok(session) = establish(&config, &pace, earlier).await else { continue };
-                let session = current.insert(session);
-                // The registry may have lost the counter with the rest of its data.
-                self.counted = None;
-                while !session.is_broken() {
-                    if let Err(reason) = self.refresh(&Records { session, root: &root }).await
-                        && reminder.is_due()
-                    {
-                        tracing::warn!(zookeeper = self.servers.servers_text(), "not registered: {reason}");
-                    }
-                    sleep(INTERVAL).await;
-                }
-            }
-        };
-        stopping.run_until_cancelled(keep_registered).await;
-        if let Some(session) = current {
-            if self.may_count() {
-                let _ =
-                    timeout(MAX_STOP_DELAY, self.count(&Records { session: &session, root: &root }, false))
-                        .await;
-            }
-            session.close(Instant::now() + CLOSE_TIMEOUT).await;
-        }
-    }
-
-    async fn refresh(&mut self, records: &Records<'_>) -> Result<(), RegistryError> {
+impl<H: Host> Registry<H> {
+    /// Judges the data directory, registers this broker, and reads the others.
+    ///
+    /// # Errors
+    /// [`RegistryError`]. The next refresh continues.
+    pub async fn refresh(&mut self, records: &Records<'_, impl Znodes>) -> Result<(), RegistryError> {
         let record = self.check_directory(records).await?;
         if self.findings.standing.borrow().objection().is_some() {
             return Ok(());
@@ -270,11 +244,16 @@ impl Registry {
             self.findings.brokers.send_replace(found.clone());
         }
         let is_enough = found.len() >= self.size;
+        let voters = mutant!(VotersNotPublished => None, else voters);
         let record = match record {
-            None if is_enough => records.write(&MembersRecord::founded_by(&found), None).await?,
+            None if is_enough => {
+                records.write(&MembersRecord::founded_by(&found, self.host.new_cluster()), None).await?
+            }
             Some((record, version)) if !is_led && is_enough && records.is_lost(&record, &found).await? => {
                 tracing::warn!("all members have lost their data: forming a new, empty cluster");
-                records.write(&MembersRecord::founded_by(&found), Some(version)).await?
+                records
+                    .write(&MembersRecord::founded_by(&found, self.host.new_cluster()), Some(version))
+                    .await?
             }
             Some((record, version)) if voters.as_ref().is_some_and(|it| record.with_voters(it) != record) => {
                 records.write(&record.with_voters(&voters.unwrap_or_default()), Some(version)).await?
@@ -285,30 +264,40 @@ impl Registry {
             self.known = record.and_then(|(it, _)| it.bootstrap());
             self.findings.first.send_replace(self.known.clone());
         }
-        if self.may_count() && self.counted.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
+        if self.may_count() && self.counted.is_none_or(|at| self.host.now().since(at) >= COUNT_INTERVAL) {
             self.count(records, false).await?;
-            self.counted = Some(Instant::now());
+            self.counted = Some(self.host.now());
         }
         Ok(())
+    }
+
+    /// Counts the stop of this broker, so that no copy from before it passes for the original.
+    ///
+    /// # Errors
+    /// ZooKeeper has not confirmed the number.
+    pub async fn count_stop(&self, records: &Records<'_, impl Znodes>) -> Result<(), RegistryError> {
+        if self.may_count() { self.count(records, false).await } else { Ok(()) }
     }
 
     /// Finds the standing of the data directory. Returns the record of the members, which it restores if the registry
     /// has lost it, and replaces after a rescue.
     async fn check_directory(
         &self,
-        records: &Records<'_>,
+        records: &Records<'_, impl Znodes>,
     ) -> Result<Option<(MembersRecord, i32)>, RegistryError> {
         let standing = *self.findings.standing.borrow();
         if standing == Standing::Unknown {
             records.session.sync(&records.path("members")).await?;
         }
         let mut record = records.members().await?;
+        let replaces = mutant!(RescueKeepsOldCluster => None, else self.replaces);
         if let Some(known) = &self.known
-            && record.as_ref().is_none_or(|(it, _)| self.replaces.is_some() && it.cluster() == self.replaces)
+            && record.as_ref().is_none_or(|(it, _)| replaces.is_some() && it.cluster() == replaces)
         {
             record = records.write(&MembersRecord::of(known), record.map(|(_, version)| version)).await?;
         }
         let own = self.known.as_ref().map(|(cluster, _)| *cluster);
+        let own = mutant!(SupersededBrokerRuns => None, else own);
         let standing = match (&record, standing) {
             (Some((record, _)), _) if own.is_some() && record.cluster() != own => Standing::Superseded,
             (_, Standing::Unknown | Standing::OlderCopy) => {
@@ -323,10 +312,10 @@ impl Registry {
     /// Compares the start counters, and counts this start. A broker that has never had a leader has none.
     async fn judge_start(
         &self,
-        records: &Records<'_>,
+        records: &Records<'_, impl Znodes>,
         record: Option<&(MembersRecord, i32)>,
     ) -> Result<Standing, RegistryError> {
-        let ours = self.starts.read();
+        let ours = self.host.starts();
         match (records.starts(self.node).await?.unwrap_or_default().judge(ours), record) {
             (StartVerdict::Latest(_), _) if ours == 0 => Ok(Standing::Current),
             (StartVerdict::Latest(_), _) => self.count(records, false).await.map(|()| Standing::Current),
@@ -350,28 +339,28 @@ impl Registry {
 
     /// Until there is a leader, the registry may have to show the others that this broker has a copy.
     fn may_count(&self) -> bool {
+        mutant!(BrokerStartsNotCounted => return false);
         matches!(*self.findings.standing.borrow(), Standing::Current | Standing::OnlyCopies)
             && self.report.borrow().is_led
     }
 
-    async fn count(&self, records: &Records<'_>, with_copy: bool) -> Result<(), RegistryError> {
-        self.store(records, Starts { count: self.starts.read().saturating_add(1), with_copy }).await
+    async fn count(&self, records: &Records<'_, impl Znodes>, with_copy: bool) -> Result<(), RegistryError> {
+        self.store(records, Starts { count: self.host.starts().saturating_add(1), with_copy }).await
     }
 
     /// If the directory has no space for a number, the registry does not get it either.
-    async fn store(&self, records: &Records<'_>, starts: Starts) -> Result<(), RegistryError> {
-        let file = self.starts.clone();
-        match spawn_blocking(move || file.write(starts.count)).await {
-            Ok(Ok(())) => records.store_starts(self.node, starts).await?,
-            failed => tracing::debug!("cannot write the start counter: {failed:?}"),
+    async fn store(&self, records: &Records<'_, impl Znodes>, starts: Starts) -> Result<(), RegistryError> {
+        match self.host.write_starts(starts.count).await {
+            Ok(()) => records.store_starts(self.node, starts).await?,
+            Err(error) => tracing::debug!("cannot write the start counter: {error}"),
         }
         Ok(())
     }
 
-    async fn register(&self, records: &Records<'_>) -> Result<(), RegistryError> {
+    async fn register(&self, records: &Records<'_, impl Znodes>) -> Result<(), RegistryError> {
         let (session, ids) = (records.session, records.path("ids"));
         let path = format!("{ids}/{}", self.me.id);
-        if session.owner(&path).await? == Some(session.id()) {
+        if session.owns(&path).await? {
             return Ok(());
         }
         if let Some((data, _)) = session.read(&path).await? {

@@ -2,16 +2,22 @@
 //! all its data (docs/brokerd/recovery.md).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use quorumkv_links::starts::Starts;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::NodeId;
 
 use super::registry::Registration;
 use crate::core::broker_number;
 
+/// How long a start waits for the registry. Without its verdict, the broker follows a leader, but elects
+/// none.
+const VERDICT_PATIENCE: Duration = Duration::from_secs(1);
+
 /// What the registry says about this broker's data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Standing {
+pub enum Standing {
     /// It has not answered yet.
     #[default]
     Unknown,
@@ -27,9 +33,45 @@ pub(super) enum Standing {
     Superseded,
 }
 
+/// What a broker does after the registry has objected to its directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Remedy {
+    /// It starts again with the same directory.
+    Retry,
+    /// It moves its data away, and starts as a new broker.
+    SetAside,
+    /// It starts again, and joins the cluster that the registry names.
+    ForgetCluster,
+    /// It exits, because only an operator may give up its data.
+    Exit,
+}
+
 impl Standing {
+    /// For how long a start waits in this standing. A rescue has to replace the record of the members, so it
+    /// cannot start without the registry.
+    #[must_use]
+    pub const fn patience(self, is_rescued: bool) -> Duration {
+        match self {
+            Self::Unknown if !is_rescued => VERDICT_PATIENCE,
+            Self::Unknown | Self::OlderCopy => Duration::MAX,
+            Self::Current | Self::OnlyCopies | Self::Replaceable | Self::Superseded => Duration::ZERO,
+        }
+    }
+
+    /// The remedy for a directory in this standing, which has stored entries or not.
+    #[must_use]
+    pub fn remedy(self, has_entries: bool) -> Remedy {
+        match self {
+            Self::Replaceable => Remedy::SetAside,
+            Self::Superseded if mutant!(EmptyBrokerKeepsCluster => true, else has_entries) => Remedy::Exit,
+            Self::Superseded => Remedy::ForgetCluster,
+            Self::Unknown | Self::Current | Self::OnlyCopies | Self::OlderCopy => Remedy::Retry,
+        }
+    }
+
     /// Why the broker must not take part with this directory, if so.
-    pub(super) const fn objection(self) -> Option<&'static str> {
+    #[must_use]
+    pub const fn objection(self) -> Option<&'static str> {
         match self {
             Self::Unknown | Self::Current | Self::OnlyCopies => None,
             Self::OlderCopy | Self::Replaceable => Some(
@@ -61,8 +103,11 @@ impl Census {
                     .node()
                     .is_some_and(|node| !self.voters.contains(&node) && !self.starts.contains_key(&node))
         };
-        self.voters.iter().all(|&voter| self.registered.contains_key(&broker_number(voter)))
-            && self.registered.values().all(is_empty)
+        let has_returned = |voter: &NodeId| self.registered.contains_key(&broker_number(*voter));
+        mutant!(EmptyBrokersKeepWaiting => return false);
+        let mut brokers = self.registered.values();
+        mutant!(SilentBrokerIsEmpty => true, else self.voters.iter().all(has_returned))
+            && mutant!(IntactBrokerIsEmpty => brokers.any(is_empty), else brokers.all(is_empty))
     }
 
     /// The voters that run with their latest directories.
@@ -78,9 +123,12 @@ impl Census {
 
     /// What becomes of a broker whose directory is an older copy.
     pub(super) fn standing_of_copy(&self, node: NodeId) -> Standing {
-        if self.voters.contains(&node) && self.voters.iter().all(|&voter| self.is_copy(voter)) {
+        mutant!(BrokerCopyVotes => return Standing::Current);
+        let are_all_copies =
+            self.voters.contains(&node) && self.voters.iter().all(|&voter| self.is_copy(voter));
+        if mutant!(BrokerCopiesKeepWaiting => false, else are_all_copies) {
             Standing::OnlyCopies
-        } else if self.has_quorum_without(node) {
+        } else if mutant!(BrokerCopyNeverReplaced => false, else self.has_quorum_without(node)) {
             Standing::Replaceable
         } else {
             Standing::OlderCopy
@@ -105,8 +153,9 @@ mod tests {
     fn census(running: &[(u64, u64)], copies: &[u64]) -> Census {
         let register = |&(id, disk): &(u64, u64)| {
             let broker = Broker { id: id.try_into().unwrap(), host: String::new(), port: 1, rack: None };
-            let registration = Registration::new(&broker, node(id, disk), String::new(), None);
-            (broker.id, Registration { began_empty: disk > 1, ..registration })
+            let mut registration = Registration::new(&broker, node(id, disk), String::new(), None);
+            registration.began_empty = disk > 1;
+            (broker.id, registration)
         };
         let starts = |id| (node(id, 1), Starts { count: 5, with_copy: copies.contains(&id) });
         Census {

@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use quorumkv_links::LogWriter;
 use quorumkv_links::log::{LogOptions, OpenLogError};
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Body;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{ClusterId, EntryId, Epoch};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
 use quorumkv_replica::{LogRecord, Recovered};
 use quorumkv_wal as wal;
 use thiserror::Error;
@@ -37,6 +38,30 @@ pub enum RescueError {
     /// The records cannot be read or written.
     #[error("the records cannot be copied: {0}")]
     Records(#[from] io::Error),
+}
+
+/// Turns a survivor's checkpoint and log into the first state of a cluster of `members`, which `node` founds.
+/// `store` gets each change before the state does. Returns the epoch that the new log must begin by
+/// promising.
+///
+/// # Errors
+/// That of `store`.
+pub fn take_over(
+    state: &mut State,
+    recovered: &Recovered<Change>,
+    node: NodeId,
+    members: Configuration,
+    mut store: impl FnMut(&Change, &State) -> io::Result<()>,
+) -> io::Result<Epoch> {
+    for entry in mutant!(RescueDropsLogTail => &[], else recovered.unapplied.as_slice()) {
+        if let Body::Write(change) = &*entry.body {
+            store(change, state)?;
+            state.apply(change);
+        }
+    }
+    let epoch = Epoch::new(recovered.promise.max(recovered.last.epoch).counter() + SKIPPED_EPOCHS, node);
+    (state.applied, state.members) = (EntryId::new(epoch, recovered.last.version.next()), members);
+    Ok(epoch)
 }
 
 /// Whether a broker has ever stored an entry in this directory. Blocks.
@@ -76,17 +101,9 @@ pub(crate) fn run(
             io::Error::other(format!("the original of {} is too short", suspect.path().display())).into()
         );
     }
-    for entry in &recovered.unapplied {
-        if let Body::Write(change) = &*entry.body {
-            store.apply(change, &state)?;
-            state.apply(change);
-        }
-    }
     let first = InitialMembers::alone(target.node());
-    let epoch =
-        Epoch::new(recovered.promise.max(recovered.last.epoch).counter() + SKIPPED_EPOCHS, target.node());
-    (state.applied, state.members) =
-        (EntryId::new(epoch, recovered.last.version.next()), first.configuration());
+    let apply = |change: &Change, state: &State| store.apply(change, state);
+    let epoch = take_over(&mut state, &recovered, target.node(), first.configuration(), apply)?;
     Checkpoints::new(target.path().to_owned(), store, EntryId::ZERO).close(&state)?;
     let (mut log, _) = open_log(target, state.applied)?;
     log.submit(&[LogRecord::Promise(epoch)], None, Vec::new());

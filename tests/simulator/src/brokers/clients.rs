@@ -54,7 +54,14 @@ pub(super) enum Subject {
 pub(super) struct Call {
     client: usize,
     connection: u64,
-    number: u64,
+    pub(super) number: u64,
+}
+
+impl Call {
+    /// A request of the [ledger](super::ledger), which has no connection.
+    pub(super) const fn of_ledger(number: u64) -> Self {
+        Self { client: usize::MAX, connection: 0, number }
+    }
 }
 
 pub(super) struct Client {

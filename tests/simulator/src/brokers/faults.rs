@@ -46,13 +46,19 @@ impl World {
         self.schedule(next, Event::Fault);
     }
 
-    /// A broker with an empty disk.
+    /// Starts a broker with an empty disk.
     pub(super) fn new_broker(&mut self, number: u8) {
+        let node = self.new_disk(number);
+        self.start(node);
+    }
+
+    /// Gives a broker that is down an empty disk, and with it a new node id.
+    pub(super) fn new_disk(&mut self, number: u8) -> NodeId {
         let node = identity(number, u64::try_from(self.servers.len()).expect("there are few"));
         self.note(|| format!("{node} is new: broker {number}"));
         self.machines.insert(number, node);
         self.servers.insert(node, Server::new(number, self.first.clone()));
-        self.start(node);
+        node
     }
 
     /// Whether every configuration that may still take effect keeps a majority after the loss of a disk.

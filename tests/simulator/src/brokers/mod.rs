@@ -5,23 +5,30 @@
 //! its acknowledged offset, exactly once and in order if the producer is idempotent; consumers read exactly
 //! these records at every broker, and never have to reset; and a group resumes from its committed offset. The
 //! modules on members, administrators, replicas, retention and compaction each state their own invariants.
+//!
+//! Each run ends with one of the [disasters].
 
 mod admins;
 mod clients;
 mod compaction;
 mod consumers;
+mod disasters;
 mod faults;
 mod history;
+mod ledger;
 mod members;
 mod producers;
 mod replicas;
 mod retention;
 mod servers;
+mod startup;
 mod world;
+mod zookeeper;
 
 use std::fmt;
 
 use crate::simulation::simulation;
+use disasters::DISASTERS;
 use world::World;
 
 /// The statistics of a run.
@@ -53,6 +60,8 @@ pub struct Summary {
     pub snapshots: u64,
     /// Disks that were lost.
     pub disks_lost: u64,
+    /// How often each disaster was played.
+    pub disasters: [u64; DISASTERS],
     /// The final output of the random source. It is equal only if the whole run was.
     pub fingerprint: u64,
 }
@@ -70,19 +79,21 @@ simulation!(
     leaders,
     crashes,
     snapshots,
-    disks_lost
+    disks_lost;
+    disasters
 );
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { produced, repeated, consumed, commits, leaders, crashes, snapshots, disks_lost, .. } =
             self;
-        let Self { assignments, inherited, settings, compacted, .. } = self;
+        let Self { assignments, inherited, settings, compacted, disasters, .. } = self;
         write!(
             f,
             "{produced} records acknowledged, {repeated} of them sent twice, {consumed} read, {commits} offsets committed, \
              {assignments} assignments, {inherited} requests of inherited members, {settings} settings changed, \
-             {compacted} records compacted, {leaders} leaders, {crashes} kills, {snapshots} brokers restored, {disks_lost} disks lost"
+             {compacted} records compacted, {leaders} leaders, {crashes} kills, {snapshots} brokers restored, {disks_lost} disks lost, \
+             disasters {disasters:?}"
         )
     }
 }

@@ -21,10 +21,10 @@ use crate::cluster::Cluster;
 const MAX_IN_FLIGHT: i32 = 5;
 
 /// The header prefix in which the broker sets the offset and the leader epoch.
-const BROKER_FIELD_BYTES: usize = 16;
+pub(super) const BROKER_FIELD_BYTES: usize = 16;
 
-const PRODUCE: i16 = 9;
-const CREATE_TOPICS: i16 = 5;
+pub(super) const PRODUCE: i16 = 9;
+pub(super) const CREATE_TOPICS: i16 = 5;
 
 /// A record that is not acknowledged.
 struct Pending {

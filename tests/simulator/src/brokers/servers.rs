@@ -16,28 +16,31 @@ use quorumkv_broker::wire::{Request, Response};
 use quorumkv_driver::Driver;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_protocol::{EntryId, NodeId};
 use quorumkv_replica as replica;
 
 use super::clients::Call;
 use super::history::{Records, append};
 use super::members::GROUP;
+use super::startup::Identity;
 use super::world::{Event, World, number};
 use crate::cluster::{Cluster, ClusterEvent, Storage};
-use crate::network::Network;
+use crate::network::{Network, Pair};
 use crate::requests::Requests;
 
 /// A checkpoint.
 #[derive(Clone)]
 pub(super) struct Checkpoint {
-    state: State,
-    records: Records,
+    pub(super) state: State,
+    pub(super) records: Records,
 }
 
 /// One broker.
 pub(super) struct Server {
     pub(super) number: u8,
-    storage: Storage<Core, Checkpoint>,
+    pub(super) storage: Storage<Core, Checkpoint>,
+    pub(super) identity: Identity,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
 }
@@ -61,7 +64,7 @@ pub(super) struct Process {
 impl Server {
     pub(super) fn new(number: u8, first: Configuration) -> Self {
         let storage = Storage::new(Checkpoint { state: State::new(first), records: Records::new() });
-        Self { number, storage, process: None, incarnation: 0 }
+        Self { number, storage, identity: Identity::default(), process: None, incarnation: 0 }
     }
 
     /// Whether it has a committed entry, or had it when its disk was lost.
@@ -76,11 +79,52 @@ impl Server {
 }
 
 /// A broker as clients see it.
-fn broker(number: u8) -> Broker {
+pub(super) fn broker(number: u8) -> Broker {
     Broker { id: i32::from(number), host: format!("h{number}"), port: 9092, rack: None }
 }
 
 impl World {
+    /// Starts the replica and the core of a broker from its storage.
+    pub(super) fn open(&mut self, id: NodeId) {
+        let now = self.clock(id);
+        let server = self.server(id);
+        if server.process.is_some() {
+            return;
+        }
+        server.incarnation += 1;
+        let incarnation = server.incarnation;
+        let Checkpoint { state, records } = server.storage.saved[1].clone();
+        let recovered = server.storage.disk.recover(state.applied);
+        let driver = Driver::new(id, &recovered, state.members.clone());
+        let me = broker(server.number);
+        let core = Settings {
+            me,
+            cluster: "c".to_owned(),
+            auto_create: false,
+            partitions: 1,
+            group_delay_ms: 0,
+            offsets_retention_ms: u64::MAX,
+            min_session_ms: 6_000,
+            security: SecuritySettings::default(),
+        };
+        server.process = Some(Process {
+            driver,
+            core: Core::new(state, core, now),
+            records,
+            requests: Requests::default(),
+            calls: BTreeMap::new(),
+            last_request_id: 0,
+            reported: (Vec::new(), None),
+            elected: None,
+        });
+        self.schedule(0, Event::Tick(id, incarnation));
+        self.schedule(0, Event::Reconcile(id, incarnation));
+        if self.is_compacted && !self.is_in_disaster {
+            self.schedule(0, Event::Compact(id, incarnation));
+        }
+        self.connect_all(id);
+    }
+
     pub(super) fn input_core(&mut self, id: NodeId, input: Input) {
         let now = self.clock(id);
         self.with_driver(id, |_, core, _| core.handle(now, input));
@@ -138,6 +182,10 @@ impl World {
             }
             answer => panic!("no client here asks for {answer:?}"),
         };
+        if self.is_in_disaster {
+            self.on_written(call.number, response);
+            return false;
+        }
         if let Some(Response::Produce(response)) = &response {
             self.expect_replicas(response);
         }
@@ -215,43 +263,17 @@ impl Cluster for World {
     }
 
     fn start(&mut self, id: NodeId) {
-        let now = self.clock(id);
-        let server = self.server(id);
-        if server.process.is_some() {
-            return;
+        if self.is_in_disaster { self.begin_attempt(id) } else { self.open(id) }
+    }
+
+    fn can_dial(&self, pair: Pair) -> bool {
+        !self.is_in_disaster || self.finds(pair)
+    }
+
+    fn receive(&mut self, id: NodeId, from: NodeId, envelope: PeerEnvelope<Change>) {
+        if let Some(envelope) = self.admit(id, from, envelope) {
+            self.tell_replica(id, replica::Input::Message { from, envelope });
         }
-        server.incarnation += 1;
-        let incarnation = server.incarnation;
-        let Checkpoint { state, records } = server.storage.saved[1].clone();
-        let recovered = server.storage.disk.recover(state.applied);
-        let driver = Driver::new(id, &recovered, state.members.clone());
-        let me = broker(server.number);
-        let core = Settings {
-            me,
-            cluster: "c".to_owned(),
-            auto_create: false,
-            partitions: 1,
-            group_delay_ms: 0,
-            offsets_retention_ms: u64::MAX,
-            min_session_ms: 6_000,
-            security: SecuritySettings::default(),
-        };
-        server.process = Some(Process {
-            driver,
-            core: Core::new(state, core, now),
-            records,
-            requests: Requests::default(),
-            calls: BTreeMap::new(),
-            last_request_id: 0,
-            reported: (Vec::new(), None),
-            elected: None,
-        });
-        self.schedule(0, Event::Tick(id, incarnation));
-        self.schedule(0, Event::Reconcile(id, incarnation));
-        if self.is_compacted {
-            self.schedule(0, Event::Compact(id, incarnation));
-        }
-        self.connect_all(id);
     }
 
     fn snapshot(&self, id: NodeId) -> Option<Checkpoint> {
@@ -271,6 +293,7 @@ impl Cluster for World {
     }
 
     fn kill(&mut self, id: NodeId) -> bool {
+        self.abandon_attempt(id);
         let ran = self.server(id).process.take().is_some();
         self.summary.crashes += u64::from(ran);
         ran
@@ -289,7 +312,9 @@ impl Cluster for World {
 
     fn before_apply(&mut self, id: NodeId, entries: &[Arc<Entry<Change>>]) {
         for entry in entries {
-            self.history.committed(id, entry, self.clock(id).wall_ms);
+            if !self.is_in_disaster {
+                self.history.committed(id, entry, self.clock(id).wall_ms);
+            }
             if let (Body::Write(Change::Append(parts)), Some(process)) =
                 (&*entry.body, &mut self.server(id).process)
             {
@@ -304,6 +329,7 @@ impl Cluster for World {
             let note = process.core.state().groups.get(GROUP).map_or("", Group::note);
             process.elected = Some((now.monotonic_ms * 1000 + 1000, note.to_owned()));
             self.summary.leaders += 1;
+            self.expect_acknowledged(id);
         }
     }
 

@@ -15,9 +15,11 @@ use super::clients::{Call, Client, Role};
 use super::compaction;
 use super::consumers::Consumer;
 use super::history::{History, PARTITIONS};
+use super::ledger::Ledger;
 use super::members::Member as GroupMember;
 use super::producers::Producer;
 use super::servers::{Checkpoint, Server};
+use super::startup::Site;
 use crate::cluster::{Cluster, ClusterEvent};
 use crate::network::{Network, Pair};
 use crate::queue::Queue;
@@ -50,6 +52,14 @@ pub(super) enum Event {
     ToBroker(NodeId, u64, Call, i16, Box<Request>),
     ToClient(Call, Option<Box<Response>>),
     Fault,
+    /// The registry task with this session continues.
+    Registry(NodeId, u64),
+    /// A broker looks at the findings of its registry task.
+    Follow(NodeId, u64),
+    /// The session of a killed broker expires.
+    Expire(u64),
+    /// The ledger sends a record.
+    Write,
     Cluster(ClusterEvent<Core>),
 }
 
@@ -79,6 +89,11 @@ pub(super) struct World {
     pub(super) silent_since: BTreeMap<Pair, u64>,
     /// The initial members.
     pub(super) first: Configuration,
+    /// Whether the disaster has begun. From then on brokers start through the registry, and only the ledger
+    /// writes.
+    pub(super) is_in_disaster: bool,
+    pub(super) site: Site,
+    pub(super) ledger: Ledger,
     events: Queue<Event>,
     pub(super) trace: bool,
 }
@@ -88,7 +103,7 @@ pub(super) fn number(node: NodeId) -> u8 {
     u8::try_from(node.get() >> NUMBER_SHIFT).expect("it is one byte")
 }
 
-fn address(number: u8) -> String {
+pub(super) fn address(number: u8) -> String {
     format!("h{number}:1")
 }
 
@@ -136,6 +151,9 @@ impl World {
             clients_stopped: false,
             healed: false,
             first,
+            is_in_disaster: false,
+            site: Site::default(),
+            ledger: Ledger::default(),
             events: Queue::new(),
             trace,
         }
@@ -163,11 +181,12 @@ impl World {
         self.run_until(CHAOS + RECOVERY + AGREE_WITHIN);
         self.expect_one_state();
         self.expect_all_in_sync();
+        self.play_disaster();
         self.summary.fingerprint = self.rng.u64(..);
         self.summary
     }
 
-    fn run_until(&mut self, end: u64) {
+    pub(super) fn run_until(&mut self, end: u64) {
         while let Some((time, event)) = self.events.pop_until(end) {
             self.now = time;
             self.dispatch(event);
@@ -197,7 +216,18 @@ impl World {
             {
                 self.on_request(id, call, version, *request);
             }
-            Event::Tick(..) | Event::Reconcile(..) | Event::Compact(..) | Event::ToBroker(..) => {}
+            Event::Follow(id, incarnation) if self.lives(id, incarnation) => {
+                self.follow_registry(id, incarnation)
+            }
+            Event::Tick(..)
+            | Event::Reconcile(..)
+            | Event::Compact(..)
+            | Event::ToBroker(..)
+            | Event::Follow(..) => {}
+            Event::ClientStep(_) | Event::ToClient(..) if self.is_in_disaster => {}
+            Event::Registry(id, session) => self.poll_registry(id, session),
+            Event::Expire(session) => self.site.zookeeper.close(session),
+            Event::Write => self.write(),
             Event::ClientStep(client) => self.client_step(client),
             Event::ToClient(call, response) => self.on_response(call, response.map(|response| *response)),
             Event::Fault => self.fault(),
@@ -230,8 +260,11 @@ impl World {
         let Some(process) = self.servers[&id].process.as_ref().filter(|process| process.core.leads()) else {
             return;
         };
-        let found = self.registered().map(|(number, node)| (number, address(number), node)).collect();
-        for change in process.core.membership_changes(id, found) {
+        let changes = self.site.membership_changes(id, process).unwrap_or_else(|| {
+            let found = self.registered().map(|(number, node)| (number, address(number), node)).collect();
+            process.core.membership_changes(id, found)
+        });
+        for change in changes {
             self.change(id, change);
         }
     }

@@ -77,7 +77,7 @@ pub(crate) trait Wires: Cluster {
         if way == Way::Request {
             envelope.correlation = requests.receive(pair, id, envelope.correlation);
         }
-        self.tell_replica(to, Input::Message { from, envelope });
+        self.receive(to, from, envelope);
     }
 
     fn connect(&mut self, pair: Pair) {
@@ -85,7 +85,7 @@ pub(crate) trait Wires: Cluster {
         if self.network().is_connected(pair) || !both_run {
             return;
         }
-        if self.network().permits(pair) {
+        if self.network().permits(pair) && self.can_dial(pair) {
             self.network().connect(pair);
             self.tell_replica(pair.0, Input::PeerUp(pair.1));
         } else {

@@ -77,7 +77,7 @@ impl<M: Machine> Replica<M> {
         };
         // An older copy has forgotten the epochs that it opened later. Its next campaign has a higher one.
         let is_spent = self.core.restored_from_copies && candidate.epoch == epoch && last.epoch == epoch;
-        if is_spent {
+        if mutant!(CopyReopensEpoch => false, else is_spent) {
             return self.step_down(StepDownReason::Fenced { by: epoch });
         }
         candidate.on_granted(&mut self.core, from, epoch, last, committed);

@@ -30,8 +30,8 @@ impl Core {
         self.schedule_expiry();
     }
 
-    /// A full interval also passes after an election. Members that are not in the log, such as those of a very
-    /// large group, rejoin meanwhile.
+    /// A full interval also passes after an election. Members that are not in the log, such as those of a
+    /// very large group, rejoin meanwhile.
     fn schedule_expiry(&mut self) {
         let interval = self.settings.offsets_retention_ms.min(CHECK_INTERVAL_MS);
         self.groups.expiry.next_check = self.now.monotonic_ms + interval;

@@ -1,6 +1,5 @@
 //! The owner's cluster duties: membership, and what the core knows of the other brokers.
 
-use quorumkv_replica::Formation;
 use quorumkv_scaling::Pod;
 
 use super::{LEADER_SILENCE, Owner, now};
@@ -32,10 +31,8 @@ impl Owner {
         if let Some((pod, replicas)) = self.pod.as_ref().zip(replicas) {
             changes.extend(pod.name().removals(members, me, replicas));
         }
-        if let Some(size) = self.forming_size() {
-            Formation::hold_promotions(&mut changes, members, size, |node| {
-                self.host.replica().is_caught_up(node)
-            });
+        if let Some(enrolment) = &self.enrolment {
+            enrolment.hold_promotions(&mut changes, &self.host.driver);
         }
         for change in changes {
             self.host.change(change);
