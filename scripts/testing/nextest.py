@@ -1,11 +1,9 @@
-"""Lists and runs tests with cargo-nextest, and orders its queue."""
+"""Lists and runs tests with cargo-nextest."""
 
 import json
 import os
-import re
 import subprocess
 import tomllib
-from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
@@ -13,9 +11,6 @@ from xml.etree import ElementTree
 from suites import ROOT, is_customised
 
 CONFIG = ROOT / ".config/nextest.toml"
-ORDER_MARKER = "# `scripts/test --reorder` writes the rest of this file: the longest tests start first.\n"
-# Tests are ordered in classes of at least so many seconds, so that a small change of a time changes no line.
-CLASSES = (100, 50, 25, 12)
 # Nextest keeps them here whatever cargo's target directory is.
 REPORTS = ROOT / "target/nextest"
 BUILD = ["--workspace", "--locked", "--features=quorumkv-external-tests/installed"]
@@ -54,7 +49,6 @@ def run_tests(tests: set[Test], zookeeper: str) -> dict[Test, float]:
     if status not in (0, 100):
         raise SystemExit(f"test: cargo-nextest exited with status {status}")
     passed = read_report(report)
-    report.rename(report.with_name(f"junit-{os.getpid()}-{zookeeper}.xml"))
     return {test: passed[test.binary_id, test.name] for test in tests if (test.binary_id, test.name) in passed}
 
 
@@ -63,27 +57,6 @@ def queue_seconds(seconds: dict[Test, float]) -> float:
     threads = tomllib.loads(CONFIG.read_text())["profile"]["suites"]["test-threads"]
     shared = [time for test, time in seconds.items() if not is_timed(test.name)]
     return max([sum(shared) / threads, *shared]) + sum(seconds.values()) - sum(shared)
-
-
-def reorder() -> None:
-    """Rewrites the priorities from the reports. A test that no report names keeps its place."""
-    text = CONFIG.read_text()
-    overrides = tomllib.loads(text)["profile"]["default"]["overrides"]
-    seconds = {name: float(each["priority"]) for each in overrides for name in re.findall(r"test\(=(\S+)\)", each["filter"])}
-    for report in sorted(REPORTS.glob("*/junit-*.xml"), key=os.path.getmtime):
-        seconds |= {name: time for (_, name), time in read_report(report).items()}
-    existing = {test.name for test in list_tests() if not is_timed(test.name)}
-    text = text.partition(ORDER_MARKER)[0] + ORDER_MARKER
-    for least in CLASSES:
-        if names := {name for name in existing if seconds.get(name, 0) >= least}:
-            text += override(least, sorted(names))
-            existing -= names
-    CONFIG.write_text(text)
-
-
-def override(priority: int, names: Iterable[str]) -> str:
-    tests = " |\n".join(f"test(={name})" for name in names)
-    return f"\n[[profile.default.overrides]]\npriority = {priority}\nfilter = '''\n{tests}\n'''\n"
 
 
 def is_timed(name: str) -> bool:

@@ -8,7 +8,7 @@ import time
 from fnmatch import fnmatchcase
 from typing import NamedTuple
 
-from nextest import Test, list_tests, queue_seconds, reorder, run_tests
+from nextest import Test, list_tests, queue_seconds, run_tests
 from suites import ROOT, Suite, is_customised, load_suites
 from verified import Verified
 
@@ -71,7 +71,7 @@ def print_suites(suites: list[Suite], verified: Verified) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("action", choices=["needs", "run", "list", "reorder"])
+    parser.add_argument("action", choices=["needs", "run", "list"])
     parser.add_argument("names", nargs="*")
     parser.add_argument("--always", action="store_true")
     parser.add_argument("--stale", action="store_true")
@@ -80,8 +80,6 @@ def main() -> None:
     suites, verified = load_suites(), Verified(ROOT / "tests/verified")
     if options.action == "list":
         return print_suites(suites, verified)
-    if options.action == "reorder":
-        return reorder()
 
     # This hashes all inputs before the build, so that an edit during the run leaves its suites stale.
     stale = verified.stale_within(suites, options.within)
