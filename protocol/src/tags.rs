@@ -3,6 +3,7 @@
 //! postcard numbers variants by their position, but some messages have a tag of two bytes: 127, and then their own
 //! number. The fields follow the tag, as they follow the number of any other variant.
 
+use serde::Deserialize;
 use serde::de::{Error, SeqAccess};
 
 /// The first byte of a tag that has two.

@@ -39,6 +39,24 @@ pub(crate) enum Work<S: StateMachine> {
     Install(EntryId),
 }
 
+/// Checks an entry that a server has committed against those that any server has. Returns whether it is new.
+pub(crate) fn record_committed<P: PartialEq>(
+    entries: &mut BTreeMap<Version, Arc<Entry<P>>>,
+    id: NodeId,
+    entry: &Arc<Entry<P>>,
+) -> bool {
+    let version = entry.id.version;
+    if let Some(before) = entries.get(&version) {
+        assert!(before.id == entry.id && before.body == entry.body, "{id} has committed another {version:?}");
+        return false;
+    }
+    if let Some((last, _)) = entries.last_key_value() {
+        assert!(version == last.next(), "{id} has committed {version:?} after {last:?}");
+    }
+    entries.insert(version, Arc::clone(entry));
+    true
+}
+
 /// What survives the crashes of a server.
 pub(crate) struct Storage<S: StateMachine, T> {
     pub(crate) disk: Disk<S::Payload>,

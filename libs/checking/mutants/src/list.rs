@@ -618,8 +618,6 @@ mutants! {
     OutageEndsReplay,
     /// A majority that has an error waits for the write's sender, however slow that is.
     SlowSenderAwaited,
-    /// A majority overrules a slow sender although a server reads no recorded outcomes.
-    SenderOverruledBeforeUpgrade,
     /// A server that has missed a ballot costs a timeout in each later one too.
     AbsenteeAwaitedAgain,
 

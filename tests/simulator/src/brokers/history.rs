@@ -14,6 +14,7 @@ use quorumkv_protocol::{EntryId, NodeId, Version};
 use super::admins::SETTINGS;
 use super::compaction::{Key, keyed_record};
 use super::members::GROUP;
+use crate::cluster::record_committed;
 
 /// The topic of all clients.
 pub(super) const TOPIC: &str = "t";
@@ -102,18 +103,9 @@ impl History {
     }
 
     pub(super) fn committed(&mut self, id: NodeId, entry: &Arc<Entry<Change>>, now_ms: i64) {
-        let version = entry.id.version;
-        if let Some(before) = self.entries.get(&version) {
-            assert!(
-                before.id == entry.id && before.body == entry.body,
-                "{id} has committed another {version:?}"
-            );
+        if !record_committed(&mut self.entries, id, entry) {
             return;
         }
-        if let Some((last, _)) = self.entries.last_key_value() {
-            assert!(version == last.next(), "{id} has committed {version:?} after {last:?}");
-        }
-        self.entries.insert(version, Arc::clone(entry));
         match &*entry.body {
             Body::Configure(change) => {
                 self.members = change.configuration.clone();

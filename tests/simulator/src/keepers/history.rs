@@ -8,6 +8,8 @@ use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{NodeId, Version};
 
+use crate::cluster::record_committed;
+
 /// The znode that all clients read and write.
 pub(super) const SHARED: &str = "/shared";
 
@@ -39,18 +41,9 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn committed(&mut self, id: NodeId, entry: &Arc<Entry<LoggedTxn>>) {
-        let version = entry.id.version;
-        if let Some(before) = self.entries.get(&version) {
-            assert!(
-                before.id == entry.id && before.body == entry.body,
-                "{id} has committed another {version:?}"
-            );
+        if !record_committed(&mut self.entries, id, entry) {
             return;
         }
-        if let Some((last, _)) = self.entries.last_key_value() {
-            assert!(version == last.next(), "{id} has committed {version:?} after {last:?}");
-        }
-        self.entries.insert(version, Arc::clone(entry));
         if let Body::Configure(change) = &*entry.body {
             self.members = Some(change.configuration.clone());
         }

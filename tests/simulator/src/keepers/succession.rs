@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use quorumkv_keeper::core::ensemble::{
-    Answer, Bootstrap, Config, Holdings, Provenance, Situation, Step, Survey, Verdict,
+    Answer, Bootstrap, EnsembleConfig, Holdings, Provenance, Situation, Step, Survey, Verdict,
 };
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::storage::open_rescued_epoch;
@@ -181,7 +181,7 @@ impl World {
         let state = server.storage.saved[1].clone();
         let entries = server.storage.disk.recover(state.applied).unapplied;
         let holdings = Holdings::new(state, &entries);
-        let list = server.list.clone().map(|servers| Config { server: server.number, servers });
+        let list = server.list.clone().map(|servers| EnsembleConfig { server: server.number, servers });
         let mut situation = Situation::new(server.identity.clone(), server.provenance.clone(), list);
         (situation.has_spent_rescue, situation.ledger) = (server.has_spent_rescue, server.ledger.clone());
         if server.identity.has_begun {
