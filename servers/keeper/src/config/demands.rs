@@ -198,6 +198,9 @@ fn behaviour_demand(key: &str, value: &str, all: &Properties, data_dir: Option<&
             is_off || is_on(all, "localSessionsUpgradingEnabled"),
             "false, unless localSessionsUpgradingEnabled is true, because every session of keeperd may own znodes",
         ),
+        "db.autocreate" => {
+            (!is_off, "true, because an empty keeper asks the others, and needs no file `initialize`")
+        }
         "datadir.autocreate" => {
             (!is_off || data_dir.is_none_or(Path::is_dir), "true, because the data directory does not exist")
         }

@@ -231,13 +231,17 @@ fn take_jvm_options(file: Option<&Path>, environment: &mut Environment) -> Resul
     Ok(properties)
 }
 
-/// The lines of the [`JVM_SCRIPTS`] beside a `zoo.cfg`, without comments.
+/// The lines of the [`JVM_SCRIPTS`] beside a `zoo.cfg`, without comments and the options of zkCli.
 fn read_scripts(zoo_cfg: &Path) -> Result<Vec<String>, SettingError> {
     let mut lines = Vec::new();
     for path in JVM_SCRIPTS.map(|name| zoo_cfg.with_file_name(name)).into_iter().filter(|it| it.is_file()) {
         let bytes = fs::read(&path).map_err(|source| SettingError::Read { path, source })?;
         let text = String::from_utf8_lossy(&bytes);
-        lines.extend(text.lines().filter(|line| !line.trim_start().starts_with('#')).map(str::to_owned));
+        let concerns_server = |line: &&str| {
+            let line = line.trim_start().trim_start_matches("export ");
+            !line.starts_with('#') && !line.starts_with("CLIENT_JVMFLAGS=")
+        };
+        lines.extend(text.lines().filter(concerns_server).map(str::to_owned));
     }
     Ok(lines)
 }

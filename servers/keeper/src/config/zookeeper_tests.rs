@@ -223,6 +223,7 @@ fn a_demand_that_is_not_met_ends_the_start() {
         ("ssl.clientHostnameVerification", "true", "false"),
         ("localSessionsEnabled", "true", "false"),
         ("datadir.autocreate", "false", "true"),
+        ("db.autocreate", "false", "true"),
         ("enforceQuota", "true", "false"),
         ("DigestAuthenticationProvider.enabled", "false", "true"),
         (
@@ -319,6 +320,8 @@ fn the_options_of_a_java_env_count() {
     let file = write(&folder, "zoo.cfg", "dataDir=/d");
     write(&folder, "java.env", "# -Dzookeeper.skipACL=yes\nexport JVMFLAGS=\"-Dzookeeper.tickTime=700\"\n");
     assert_eq!(parse(&["--config", &file], &[]).expect("valid").server.tick, Duration::from_millis(700));
+    write(&folder, "java.env", "export CLIENT_JVMFLAGS=-Djava.security.auth.login.config=client.jaas");
+    parse(&["--config", &file], &[]).expect("the server never sees the options of zkCli");
     write(&folder, "java.env", "JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=true");
     assert!(parse(&["--config", &file], &[]).is_err_and(|error| error.contains("SASLAuth")));
 }
