@@ -79,7 +79,7 @@ fn run_command() -> Outcome {
         Command::Dev(flags) => runtime(NAME)?.block_on(dev::run(flags)).map_err(dev_failed)?,
         Command::Demo(flags) => runtime(NAME)?.block_on(dev::run_demo(flags)).map_err(dev_failed)?,
         Command::Recover(flags) => {
-            kvd_recover::run(&flags).map_err(MoveError::from).map_err(recover_failed)?
+            kvd_recover::run(&flags).map_err(MoveError::from).map_err(recover_failed)?;
         }
         Command::Restore(flags) => restore::run(&flags).map_err(recover_failed)?,
     }

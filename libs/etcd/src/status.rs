@@ -173,7 +173,8 @@ impl Code {
 impl From<Rejection> for Status {
     fn from(reason: Rejection) -> Self {
         match reason {
-            Rejection::NotUpgraded | Rejection::HistoryOff => Self::UNHEALTHY,
+            Rejection::NotUpgraded => Self::new(Code::Unavailable, format!("kvd: {reason}")),
+            Rejection::HistoryOff => Self::UNHEALTHY,
             Rejection::DuplicateKey { .. } => Self::DUPLICATE_KEY,
             Rejection::Compacted { .. } => Self::COMPACTED,
             Rejection::FutureVersion { .. } => Self::FUTURE_REVISION,

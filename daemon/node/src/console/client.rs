@@ -122,7 +122,7 @@ impl ConsoleClient {
 
     /// Sends a request as a client of the native port would.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Failure> {
-        match self.client.call(request.into(), TIMEOUT).await {
+        match self.client.call(request, TIMEOUT).await {
             Response::Failed(failure) => Err(failure),
             response => Ok(response),
         }

@@ -121,8 +121,7 @@ impl Mesh {
         }
     }
 
-    /// Connects, and waits for the other side's announcement. Earlier releases take the connection for a replica's, so
-    /// nothing is sent before that.
+    /// Connects, and waits for the other side's announcement.
     async fn open(&self, address: &str) -> Result<(MeshLink, Message), Contact> {
         let hello = Hello::new(None, MESH_ROLE);
         let (mut reader, writer, welcome) =
@@ -135,7 +134,7 @@ impl Mesh {
                 None => Err(Contact::Failed("it has not announced itself".to_owned())),
             },
             Ok(Err(error)) => Err(Contact::Failed(error.to_string())),
-            Err(_) => Err(Contact::Outside("its release has no --peers".to_owned())),
+            Err(_) => Err(Contact::Failed("it has not announced itself in time".to_owned())),
         }
     }
 

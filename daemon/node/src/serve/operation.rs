@@ -157,11 +157,11 @@ mod tests {
                 request.clone().into()
             );
             let as_user = Request::As { user: user.clone(), request: request.clone() };
-            assert_eq!(encode(operation.clone(), actor.clone(), VERSIONS.lowest), as_user.into());
+            assert_eq!(encode(operation.clone(), actor.clone(), VERSIONS.lowest), as_user);
             for actor in [actor, Actor::Anonymous, Actor::Node] {
                 let request = ForwardedRequest::Single(request.clone());
                 let forwarded = Request::Forwarded { actor: actor.clone(), request };
-                assert_eq!(encode(operation.clone(), actor, ACTORS), forwarded.into());
+                assert_eq!(encode(operation.clone(), actor, ACTORS), forwarded);
             }
         }
     }

@@ -241,8 +241,7 @@ impl Waiting {
     }
 
     /// Sends a response that is not from the log.
-    fn respond(self, response: Response) {
-        let mut response = response.into();
+    fn respond(self, mut response: Response) {
         match self {
             Self::Write { reply, arrival } | Self::Command { reply, arrival, .. } => {
                 if arrival == Arrival::Retried {

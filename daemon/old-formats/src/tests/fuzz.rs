@@ -73,7 +73,7 @@ fn value_pointer() {
         match resolved {
             Ok(record) => assert_eq!((&record[..2], record.len() - 2), (&[1, 9][..], value_length as usize)),
             Err(error) => {
-                assert!(matches!(error, ConversionError::State(OpenStateError::Damaged { .. })), "{error}")
+                assert!(matches!(error, ConversionError::State(OpenStateError::Damaged { .. })), "{error}");
             }
         }
     });

@@ -37,7 +37,8 @@ pub fn open<'a>(input: impl Read + Send + 'a) -> io::Result<(Vec<u8>, Reader<'a>
         let line = head[..nul].split(|&byte| byte == b'\n').count() as u64;
         return Err(malformed(
             line,
-            "it has a NUL byte, so it is damaged, an archive, a database, or UTF-16 without a byte-order mark",
+            "it has a NUL byte, so it is damaged, an archive, a database, or UTF-16 without a byte-order mark, which \
+             `iconv -f UTF-16LE -t UTF-8` converts",
         ));
     }
     Ok((head, input))

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn what_is_printed_is_one_line_and_harmless_to_a_terminal() {
         assert_eq!(printable(b"a\tb\n\x1b[31m\\ \xff\xc3"), r"a\tb\n\x1b[31m\\ \xff\xc3");
-        assert_eq!(printable("a\u{202e}b".as_bytes()), r"a\u{202e}b");
+        assert_eq!(printable("a\u{202e}b\u{200f}\u{61c}".as_bytes()), r"a\u{202e}b\u{200f}\u{61c}");
         assert_eq!(printable("schön".as_bytes()), "schön");
     }
 

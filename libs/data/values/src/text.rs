@@ -51,7 +51,7 @@ pub fn bidi_escaped(text: &str) -> String {
 
 /// These would make one name look like another.
 const fn is_bidi_control(character: char) -> bool {
-    matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Rows of 16 bytes, with offsets and ASCII.

@@ -85,7 +85,7 @@ pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
         Ok(all) if !all.is_empty() => Ok(all),
         Ok(_) => Err(FileError::new(
             path,
-            "there is no certificate in it; it must be PEM, with a line -----BEGIN CERTIFICATE-----",
+            "there is no certificate in it; it must be PEM in UTF-8, with a line -----BEGIN CERTIFICATE-----",
         )),
         Err(_) => Err(FileError::new(path, DAMAGED)),
     }
@@ -134,7 +134,7 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
         FileError::new(
             path,
-            "there is no complete private key in it; it must be PEM (PKCS #8, PKCS #1 or SEC 1)",
+            "there is no complete private key in it; it must be PEM in UTF-8 (PKCS #8, PKCS #1 or SEC 1)",
         )
     })
 }

@@ -217,7 +217,7 @@ impl World {
                 self.on_request(id, call, version, *request);
             }
             Event::Follow(id, incarnation) if self.lives(id, incarnation) => {
-                self.follow_registry(id, incarnation)
+                self.follow_registry(id, incarnation);
             }
             Event::Tick(..)
             | Event::Reconcile(..)

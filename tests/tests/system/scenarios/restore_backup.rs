@@ -96,6 +96,7 @@ async fn a_restored_node_of_three_acknowledges_no_write_on_one_disk() -> Result<
     let removed = new.kvctl(&["-e", first, "member", "remove", new.endpoint(1)]).await?;
     ensure!(removed.status.success(), "{removed:?}");
     new.wait_ended(1).await?;
+    new.stop(&[0]).await?;
     new.restart(&[0]).await?;
     client.put("alone", "").await?;
     Ok(new.end().await?)

@@ -203,8 +203,7 @@ mod tests {
     use super::*;
     use crate::shared::replies::failure_of;
 
-    fn marked(response: Response) -> Response {
-        let mut response = response.into();
+    fn marked(mut response: Response) -> Response {
         mark_uncertain(&mut response);
         response
     }
@@ -218,9 +217,9 @@ mod tests {
             assert_eq!(failure.code.certainty(), Certainty::Unknown);
         }
         let logged = Response::from(Rejection::LeaseExists(LeaseId::new(1)));
-        assert_eq!(marked(logged.clone()), logged.into());
+        assert_eq!(marked(logged.clone()), logged);
         let too_large = failure(ErrorCode::TooLarge, "a key has at most");
-        assert_eq!(marked(too_large.clone()), too_large.into());
+        assert_eq!(marked(too_large.clone()), too_large);
     }
 
     #[test]

@@ -109,7 +109,7 @@ async fn code(response: oneshot::Receiver<Response>) -> ErrorCode {
 #[tokio::test]
 async fn responses_are_read_while_a_write_blocks() {
     let mut blocked = Blocked::start().await;
-    let body = failure(ErrorCode::Overloaded, "later").into();
+    let body = failure(ErrorCode::Overloaded, "later");
     let response = ResponseEnvelope { correlation: blocked.first, body };
     frames::send(&mut blocked.writer, &response).await.expect("it is sent");
     assert_eq!(code(blocked.responses.remove(0)).await, ErrorCode::Overloaded);

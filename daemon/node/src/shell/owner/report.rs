@@ -1,6 +1,7 @@
 //! Reports the events of a node in its log and its metrics.
 
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_replica::{Notice, StepDownReason};
@@ -13,7 +14,7 @@ impl Owner {
         let after = self.node.state().settings();
         let before = std::mem::replace(&mut self.settings, after);
         self.node.metrics.settings(after);
-        if after.protocol > before.protocol {
+        if after.protocol > before.protocol.max(VERSIONS.lowest) {
             tracing::info!("enabled protocol version {}; older releases can no longer join", after.protocol);
         }
         match (before.history, after.history) {
