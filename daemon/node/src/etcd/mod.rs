@@ -167,7 +167,7 @@ impl Port {
     /// ask for them, and turns history on.
     async fn prepare(&self) {
         let deadline = || Instant::now() + self.node.settings.read_timeout;
-        while !self.node.is_ready() || self.store.quorum().catch_up(deadline()).await.is_err() {
+        while !self.node.serves_reads() || self.store.quorum().catch_up(deadline()).await.is_err() {
             sleep(START_PAUSE).await;
         }
         // The barrier can pass before the node has published that its users are current.

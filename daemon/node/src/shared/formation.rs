@@ -13,7 +13,7 @@ use crate::config::Config;
 /// What a waiting node tells its clients and its operator.
 pub(crate) const AWAITS_SECOND_VOTER: &str = "this restored node takes writes once a second node has its data: start \
     another node with an empty directory, and run `kvctl member add HOST:PORT`. To serve alone, list only this node in \
-    --peers, or give --cluster-size 1";
+    --peers, or with --zookeeper give --cluster-size 1";
 
 /// The wait of a restored node for a second voter.
 #[derive(Debug)]

@@ -138,8 +138,12 @@ impl Node {
     /// Whether this node can serve writes and quorum reads. A nearly full disk does not count: a load
     /// balancer must still send it the deletes that free space.
     pub(crate) fn is_ready(&self) -> bool {
+        self.serves_reads() && !self.formation.is_waiting()
+    }
+
+    /// Like [`is_ready`](Self::is_ready), but writes may still wait for a second voter.
+    pub(crate) fn serves_reads(&self) -> bool {
         self.availability.check(Service::Full).is_ok()
-            && !self.formation.is_waiting()
             && !awaits_founders(&self.topology.configurations().committed)
             && self.health.published().replica.is_some_and(|(status, now)| {
                 status.leader.is_some()

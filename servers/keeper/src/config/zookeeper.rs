@@ -26,8 +26,9 @@ const VARIABLES: [(&str, &str); 5] = [
 /// ZooKeeper's tick if its file names none. Its sample file and its image have keeperd's default.
 const DEFAULT_TICK_MS: &str = "3000";
 
-/// The variables with JVM options. Later ones win, as in `zkServer.sh`.
-const JVM_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
+/// The variables with JVM options. Later ones win, as in Java itself, `zkServer.sh` and Kafka's script.
+const JVM_VARIABLES: [&str; 6] =
+    ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
 
 /// The scripts beside `zoo.cfg` that set JVM options: those that `zkEnv.sh` runs, and Debian's.
 const JVM_SCRIPTS: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];

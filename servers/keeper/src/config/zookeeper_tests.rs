@@ -327,6 +327,14 @@ fn the_options_of_a_java_env_count() {
 }
 
 #[test]
+fn a_required_login_counts_in_every_variable_that_reaches_the_jvm() {
+    for name in ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_OPTS", "_JAVA_OPTIONS"] {
+        let parsed = parse(&["--data-dir=d"], &[(name, "-Dzookeeper.sessionRequireClientSASLAuth=true")]);
+        assert!(parsed.is_err_and(|error| error.contains("SASLAuth")), "{name}");
+    }
+}
+
+#[test]
 fn a_file_without_a_tick_has_that_of_zookeeper() {
     let folder = tempfile::tempdir().expect("a directory");
     let file = write(&folder, "zookeeper.properties", "dataDir=/d");

@@ -282,6 +282,8 @@ impl Owner {
                 voters = servers,
                 "not serving until the other servers of --servers have copied the data, because a write would be on too few disks: start them, or list only those that exist"
             );
+        } else if self.host.replica().status().restoring {
+            tracing::info!("not serving until the snapshot of the leader has been copied");
         } else if !self.host.driver.is_voter(self.host.replica().configuration()) {
             tracing::warn!(
                 "no leader yet, and not a voter: this server has to catch up, or first be added with `reconfig`. If the others have no leader either, start the voters. If a majority of those has lost its data, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"

@@ -72,7 +72,7 @@ async fn a_restored_cluster_has_the_old_versions_and_leases_and_continues_above_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_node_of_three_acknowledges_no_write_on_one_disk() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
-    let new = Cluster::builder().nodes(3).prepare(&zookeeper.connect_string()).await?;
+    let new = Cluster::builder().nodes(3).etcd().prepare(&zookeeper.connect_string()).await?;
     let restored = restore(KEYS_ONLY.as_bytes(), &new, &[]).await?;
     ensure!(restored.status.success(), "{restored:?}");
     let (client, first) = (new.client_of(&[0]), new.endpoint(0));
@@ -87,6 +87,9 @@ async fn a_restored_node_of_three_acknowledges_no_write_on_one_disk() -> Result<
         wait_until(WAIT_TIMEOUT, "the node says what it waits for", refuses).await?;
         ensure!(client.get("greeting").await?.value.is_some() && client.get("alone").await?.value.is_none());
         ensure!(!new.status(0).await?.ready);
+        let range = async || new.etcd_http(0, "POST", "/v3/kv/range", r#"{"key":"Z3JlZXRpbmc="}"#).await;
+        let read = wait_until(WAIT_TIMEOUT, "etcd's port answers", range).await?;
+        ensure!(read.status == 200 && read.body.contains("aGVsbG8="), "{read:?}");
     }
     new.start_spare(1).await?;
     let added = new.kvctl(&["-e", first, "member", "add", new.endpoint(1)]).await?;

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use quorumkv_links::PeerEvent;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Failure, NodeRole};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::{ErrorCode, NodeId, Response, Version};
@@ -137,7 +138,10 @@ impl Owner {
 
     /// Passes a command to the replica, and remembers its client.
     fn propose(&mut self, proposal: Proposal, deadline: Instant, arrival: Arrival, reply: ReplyTo) {
-        if self.node.formation.is_waiting() {
+        // etcd's port needs the history before it serves reads, and sets it again if the entry is lost.
+        let is_own =
+            matches!((&proposal.actor, &proposal.request.command), (Actor::Node, Command::SetHistory(_)));
+        if self.node.formation.is_waiting() && !is_own {
             let (code, message) = (ErrorCode::NotReady, AWAITS_SECOND_VOTER.to_owned());
             return reply.send(Response::Failed(Failure { code, message, leader: None, evidence: None }));
         }

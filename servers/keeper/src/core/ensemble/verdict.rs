@@ -41,7 +41,7 @@ pub enum Obstacle {
     Stale(String),
     /// Nothing shows which of two data sets is the current one.
     #[error(
-        "this server and the one at {0} have unrelated data: keep the data of one, and start the other with an empty --data-dir"
+        "this server and the one at {0} have unrelated data: keep the data of one, and start the other with an empty --data-dir. A backup has to be restored on a voter"
     )]
     Unrelated(String),
     /// Another member runs.

@@ -92,6 +92,7 @@ def main(data):
     etcd.kill(str(etcd.base))
 
     kvd.start_node(kvd.base)
+    kvd.grow()
     plane.start_api_server("a", kvd.urls()[:1])
     api = plane.api("a")
     found = objects(api)
@@ -109,7 +110,6 @@ def main(data):
         raise AssertionError("a watch from before the move goes on")
     except ApiError as error:
         assert error.code == 410, error
-    kvd.grow()
     new = api.update(f"{MAPS}/{old['metadata']['name']}", {**old, "data": {"moved": "yes"}})
     assert int(new["metadata"]["resourceVersion"]) > int(old["metadata"]["resourceVersion"]) + 10**9, new
     kvd.check_no_crash()
