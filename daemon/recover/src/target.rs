@@ -1,6 +1,6 @@
 //! The directory that a recovery or a restore fills. It may be a mount point, so it is filled in place and never replaced.
 //!
-//! From the first write to the last, `node.json` holds a [placeholder](Operation::placeholder) with which no build of kvd
+//! From the first write to the last, `node.json` holds a placeholder with which no build of kvd
 //! starts. The data is built in a work directory inside and moved up. The real `node.json` replaces the
 //! placeholder last.
 

@@ -10,7 +10,7 @@
 //! 3. The leader evaluates it against the tree and all uncommitted changes (`core::prepare`). The resulting
 //!    transaction records the outcome, so applying it cannot fail.
 //! 4. `quorumkv-driver` hands the transaction to the replica, which commits it once a quorum has synced it.
-//! 5. Every server applies it to its [tree] and notifies its watchers. The server that received
+//! 5. Every server applies it to its [tree](crate::core::tree) and notifies its watchers. The server that received
 //!    the request recognizes it by its [origin](core::txn::Origin), and replies.
 //!
 //! Reads are served from the local tree, in FIFO order with the client's writes. `sync` is a read barrier.

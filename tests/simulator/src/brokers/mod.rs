@@ -6,7 +6,7 @@
 //! these records at every broker, and never have to reset; and a group resumes from its committed offset. The
 //! modules on members, administrators, replicas, retention and compaction each state their own invariants.
 //!
-//! Each run ends with one of the [disasters].
+//! Each run ends with one of the disasters in `disasters.rs`.
 
 mod admins;
 mod clients;
