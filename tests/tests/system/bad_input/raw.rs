@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
@@ -128,12 +128,17 @@ impl Raw {
 
     /// Checks that the node closes the connection without another message.
     pub(crate) fn expect_closed(&mut self) -> Result<()> {
-        let mut rest = [0; 1024];
-        match self.stream.read(&mut rest) {
-            Ok(0) if self.received.is_empty() => Ok(()),
-            Ok(count) => bail!("more came: {:?} {:?}", self.received, Bytes::copy_from_slice(&rest[..count])),
-            Err(error) if is_reset(&error) => Ok(()),
-            Err(error) => Err(error).context("the connection is not closed"),
+        let (deadline, mut rest) = (Instant::now() + WAIT_TIMEOUT, [0; 1024]);
+        loop {
+            // Zeros are the empty frames that a node sends while it waits for the rest of a request.
+            ensure!(self.received.iter().all(|&byte| byte == 0), "more came: {:?}", self.received);
+            ensure!(Instant::now() < deadline, "the connection is not closed");
+            match self.stream.read(&mut rest) {
+                Ok(0) => return Ok(()),
+                Ok(count) => self.received.extend_from_slice(&rest[..count]),
+                Err(error) if is_reset(&error) => return Ok(()),
+                Err(error) => return Err(error).context("the connection is not closed"),
+            }
         }
     }
 

@@ -6,9 +6,9 @@ use std::process::Output;
 use anyhow::{Context, Result, ensure};
 use quorumkv_client::Version;
 use quorumkv_protocol::hello::VERSIONS;
-use quorumkv_tests::cluster::Cluster;
 use quorumkv_tests::cluster::compare_states::{check_serving, wait_identical};
 use quorumkv_tests::cluster::writers::Load;
+use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 use serde_json::Value;
 
@@ -119,7 +119,13 @@ pub(crate) async fn grow(new: &Cluster) -> Result<quorumkv_tests::cluster::compa
     if new.running().is_empty() {
         new.start_node(0)?;
     }
-    new.wait_node_ready(0).await?;
+    let serves = async || -> Result<()> {
+        let status = new.status(0).await?;
+        // A node whose settings list others is ready only with a second voter.
+        ensure!(status.ready || status.remarks.contains("once a second node"), "{}", status.remarks);
+        Ok(())
+    };
+    wait_until(WAIT_TIMEOUT, "node 0 serves", serves).await?;
     for i in 1..new.size() {
         new.start_spare(i).await?;
         let output = new.kvctl(&["-e", new.endpoint(0), "member", "add", new.endpoint(i)]).await?;
