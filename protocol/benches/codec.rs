@@ -12,9 +12,11 @@ use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::frame::{self, HEADER_LENGTH};
 use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{
-    Append, KeyAnswer, PeerEnvelope, PeerMessage, ReadSampleReply, Standing, Vote,
+    Append, KeyAnswer, LastWrite, PeerEnvelope, PeerMessage, ReadSampleReply, Standing, Vote,
 };
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, Request, RequestEnvelope, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, EntryId, Epoch, LogIndex, NodeId, Request, RequestEnvelope, RequestId, Version, WriteId,
+};
 
 /// Entries in an append, and keys in a sample.
 const BATCH_SIZE: u64 = 100;
@@ -28,7 +30,7 @@ fn value() -> Bytes {
 }
 
 fn id(version: u64) -> EntryId {
-    EntryId::new(Epoch::new(7, NodeId::new(1 << 60)), Version::new(version))
+    EntryId::new(Epoch::new(7, NodeId::new(1 << 60)), LogIndex::new(version))
 }
 
 fn put(sequence: u64) -> RequestEnvelope {
@@ -50,15 +52,17 @@ fn entry(version: u64) -> Arc<Entry<Mutation>> {
 
 fn append() -> PeerEnvelope<Mutation> {
     let entries = (1_000_001..=1_000_000 + BATCH_SIZE).map(entry).collect();
-    let (previous, committed) = (id(1_000_000), Version::new(999_900));
+    let (previous, committed) = (id(1_000_000), LogIndex::new(999_900));
     let append = Append { epoch: previous.epoch, previous, entries, committed };
     PeerEnvelope { correlation: 12, body: PeerMessage::Vote(Vote::Write(append)) }
 }
 
 /// A response to a requester that has all values.
 fn sampled() -> PeerEnvelope<Mutation> {
-    let answer = |version| KeyAnswer::Present { id: id(version), checksum: 0xdead_beef, value: None };
-    let standing = Standing { last: id(1_000_100), promise: id(1).epoch, committed: Version::new(1_000_000) };
+    let write = |version| LastWrite::applied(WriteId::new(id(1).epoch, Version::new(version)));
+    let answer = |version| KeyAnswer::Present { write: write(version), checksum: 0xdead_beef, value: None };
+    let standing =
+        Standing { last: id(1_000_100), promise: id(1).epoch, committed: LogIndex::new(1_000_000) };
     let reply =
         ReadSampleReply { configuration: id(1), standing, keys: (1..=BATCH_SIZE).map(answer).collect() };
     PeerEnvelope { correlation: 12, body: PeerMessage::ReadSampleReply(reply) }

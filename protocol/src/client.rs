@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::budget::bounded;
 use crate::error::ErrorCode;
-use crate::ids::{ClusterId, EntryId, Epoch, NodeId, Version};
+use crate::ids::{ClusterId, EntryId, Epoch, LogIndex, NodeId, Version, WriteId};
 use crate::membership::Member;
 
 pub use crate::outcome::WriteOutcome;
@@ -43,7 +43,7 @@ pub enum Consistency {
 pub struct Written {
     /// The outcome of the write.
     pub outcome: WriteOutcome,
-    /// The version of its log entry, and of the key if it was set.
+    /// The version of the key if it was set, and the cluster's version after the write in any case.
     pub version: Version,
     /// The address of the leader, for the client's next write. `None` if the contacted node is the leader.
     pub leader: Option<String>,
@@ -179,10 +179,10 @@ pub struct Witness {
     pub last: EntryId,
     /// The highest epoch that it has promised.
     pub promise: Epoch,
-    /// The last version that it knew to be committed.
-    pub committed: Version,
-    /// The last entry that touched the key, if it is known.
-    pub touched: Option<EntryId>,
+    /// The last index that it knew to be committed.
+    pub committed: LogIndex,
+    /// The last change of the key, if it is known.
+    pub touched: Option<WriteId>,
     /// Whether it decided the result.
     pub decided: bool,
 }
@@ -249,13 +249,13 @@ pub struct NodeStatus {
     pub leader: Option<NodeId>,
     /// Where that leader is reached.
     pub leader_address: Option<String>,
-    /// Its last accepted version.
+    /// The version after the last entry that it has accepted.
     pub last: Version,
     /// The last version that it knows to be committed.
     pub committed: Version,
     /// The last version that its state has applied.
     pub applied: Version,
-    /// Its lag in versions behind the last known end of the leader's log.
+    /// Its lag in entries behind the last known end of the leader's log.
     pub lag: u64,
     /// The 99th percentile of recent log syncs, in microseconds.
     pub sync_p99_us: u64,
@@ -356,7 +356,7 @@ pub struct Members {
     pub configuration: EntryId,
     /// Whether it is committed. Until then, no other change is made.
     pub committed: bool,
-    /// The leader's last version.
+    /// The version after the last entry of the leader's log.
     pub last: Version,
     /// Voters, then learners.
     #[serde(deserialize_with = "bounded::<_, _, MAX_WITNESSES>")]
@@ -376,7 +376,7 @@ pub struct MemberStatus {
     pub live: bool,
     /// Whether it has caught up enough to vote.
     pub caught_up: bool,
-    /// Versions of the leader's log that it is not known to hold.
+    /// Entries of the leader's log that it is not known to hold.
     pub behind: u64,
     /// The progress of its snapshot; `None` if it receives none from the leader.
     pub snapshot: Option<SnapshotProgress>,

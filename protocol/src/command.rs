@@ -72,7 +72,7 @@ pub enum Command {
 /// A committed command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CommandResult {
-    /// The version of its log entry, and of every key that it put.
+    /// The cluster's version after it, which every key that it put has. It is a new one only if a key has changed.
     pub version: Version,
     /// The branches that a transaction took.
     pub path: Path,

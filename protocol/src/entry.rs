@@ -45,7 +45,7 @@ pub trait Payload:
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(bound = "P: Payload")]
 pub struct Entry<P> {
-    /// Its identity: the epoch that created it, and its version.
+    /// Its identity: the epoch that created it, and its index.
     pub id: EntryId,
     /// Its body.
     pub body: Encoded<Body<P>>,

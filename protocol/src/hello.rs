@@ -35,6 +35,9 @@ pub const CHARTERS: u16 = 6;
 /// The first version with users and roles beyond the [first limits](crate::access::Record::protocol).
 pub const ANY_NAMES: u16 = 6;
 
+/// The first version in which entries state their [`Version`], so that only changes of keys use one up.
+pub const COUNTED_VERSIONS: u16 = 6;
+
 /// An inclusive range of protocol versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VersionRange {

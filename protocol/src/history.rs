@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::budget::bounded;
 use crate::client::MAX_SCAN_ITEMS;
+use crate::hello::COUNTED_VERSIONS;
 use crate::ids::Version;
 use crate::watch::Event;
 
@@ -16,8 +17,18 @@ pub struct ClusterSettings {
     /// How much history is kept; `None` if history is off.
     pub history: Option<Retention>,
     /// The compaction mark. While history is on, the state can be read at this version and all later ones, and
-    /// their events can be watched with the previous values. Rows that were replaced before it are dead.
+    /// their events can be watched with the previous values. Rows that were replaced before it are dead. It may be the
+    /// version after the present one, which can always be read.
     pub compacted: Version,
+}
+
+impl ClusterSettings {
+    /// Whether only changes of keys use up versions. Until every member can read that, each entry has its index as
+    /// its version (docs/design/versions.md#the-changeover).
+    #[must_use]
+    pub const fn counts_versions(&self) -> bool {
+        self.protocol >= COUNTED_VERSIONS
+    }
 }
 
 /// The bounds beyond which the leader compacts the history.

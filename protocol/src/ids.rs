@@ -121,82 +121,139 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// A position in the replicated log: 1, 2, 3 …; 0 precedes the first entry.
-///
-/// A key's version is that of the entry which last wrote it; 0 means that the key is absent.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Version(u64);
+/// Declares a number that counts from 1, with zero before the first.
+macro_rules! counter {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(u64);
+
+        impl $name {
+            /// The value before the first.
+            pub const ZERO: Self = Self(0);
+
+            /// The value with this number.
+            #[must_use]
+            pub const fn new(raw: u64) -> Self {
+                Self(raw)
+            }
+
+            /// The number itself.
+            #[must_use]
+            pub const fn get(self) -> u64 {
+                self.0
+            }
+
+            /// The value after this one.
+            ///
+            /// # Panics
+            /// When the 64-bit space is exhausted, which checks at the gateway make impossible in any real log.
+            #[must_use]
+            pub const fn next(self) -> Self {
+                Self(self.0.checked_add(1).expect("a log holds fewer than 2^64 entries"))
+            }
+
+            /// The value before this one; zero stays zero.
+            #[must_use]
+            pub const fn previous(self) -> Self {
+                Self(self.0.saturating_sub(1))
+            }
+
+            /// How far this value lies after `earlier`; zero if it does not.
+            #[must_use]
+            pub const fn since(self, earlier: Self) -> u64 {
+                self.0.saturating_sub(earlier.0)
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.fmt(f)
+            }
+        }
+    };
+}
+
+counter! {
+    /// A position in the replicated log. Every entry has one.
+    LogIndex
+}
+counter! {
+    /// The number of a state of the keys, which etcd calls the revision. Each entry that changes keys adds one
+    /// (docs/design/versions.md).
+    ///
+    /// A key's version is that of its last change; zero means that the key is absent.
+    Version
+}
+
+impl LogIndex {
+    /// The version with the same number. It is that of an entry which states none, and of a user or a role.
+    #[must_use]
+    pub const fn as_version(self) -> Version {
+        Version(self.0)
+    }
+}
 
 impl Version {
-    /// Before the first entry; as the version of a key: absent.
-    pub const ZERO: Self = Self(0);
+    /// The version of a new cluster, before any change.
+    pub const FIRST: Self = Self(1);
 
-    /// The position with this number.
+    /// The index with the same number. The entry that made this version is there or later.
     #[must_use]
-    pub const fn new(raw: u64) -> Self {
-        Self(raw)
-    }
-
-    /// The number of this position.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-
-    /// The position after this one.
-    ///
-    /// # Panics
-    /// When the 64-bit space is exhausted, which checks at the gateway make impossible in any real log.
-    #[must_use]
-    pub const fn next(self) -> Self {
-        Self(self.0.checked_add(1).expect("a log holds fewer than 2^64 entries"))
-    }
-
-    /// The position before this one; zero stays zero.
-    #[must_use]
-    pub const fn previous(self) -> Self {
-        Self(self.0.saturating_sub(1))
-    }
-
-    /// How many positions this one lies after `earlier`; zero if it does not.
-    #[must_use]
-    pub const fn since(self, earlier: Self) -> u64 {
-        self.0.saturating_sub(earlier.0)
+    pub const fn lowest_index(self) -> LogIndex {
+        LogIndex(self.0)
     }
 }
 
-impl fmt::Display for Version {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-/// Identity of a log entry. Entries are compared by this, never by version alone: two epochs can use one
-/// version.
+/// Identity of a log entry. Entries are compared by this, never by index alone: two epochs can use one index.
 ///
-/// Ordered by epoch, then version. Along one log both grow, so within a log this is the order of the log;
+/// Ordered by epoch, then index. Along one log both grow, so within a log this is the order of the log;
 /// between logs the greater last id is the better log (docs/design/elections.md#takeover).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct EntryId {
     /// The epoch whose leader created the entry.
     pub epoch: Epoch,
     /// Its position in the log.
-    pub version: Version,
+    pub index: LogIndex,
 }
 
 impl EntryId {
     /// Before the first entry of every log.
-    pub const ZERO: Self = Self { epoch: Epoch::ZERO, version: Version::ZERO };
+    pub const ZERO: Self = Self { epoch: Epoch::ZERO, index: LogIndex::ZERO };
 
-    /// The entry that `epoch`'s leader put at `version`.
+    /// The entry that `epoch`'s leader put at `index`.
+    #[must_use]
+    pub const fn new(epoch: Epoch, index: LogIndex) -> Self {
+        Self { epoch, index }
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of epoch {}", self.index, self.epoch)
+    }
+}
+
+/// Identity of an entry that changes keys, in the form in which their rows keep it. Two epochs can use one version,
+/// but only one of those entries is committed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct WriteId {
+    /// The epoch whose leader created the entry.
+    pub epoch: Epoch,
+    /// The version that the entry made.
+    pub version: Version,
+}
+
+impl WriteId {
+    /// The change to which `epoch`'s leader gave `version`.
     #[must_use]
     pub const fn new(epoch: Epoch, version: Version) -> Self {
         Self { epoch, version }
     }
 }
 
-impl fmt::Display for EntryId {
+impl fmt::Display for WriteId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of epoch {}", self.version, self.epoch)
     }

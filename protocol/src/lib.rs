@@ -41,7 +41,7 @@ mod write;
 pub use budget::MAX_DECODED_ELEMENTS;
 pub use encoded::{Encoded, Parts};
 pub use error::{Certainty, ErrorCode};
-pub use ids::{ClientId, ClusterId, EntryId, Epoch, LeaseId, NodeId, RequestId, Version};
+pub use ids::{ClientId, ClusterId, EntryId, Epoch, LeaseId, LogIndex, NodeId, RequestId, Version, WriteId};
 pub use rejection::{Limit, Rejection};
 pub use request::{Request, RequestEnvelope};
 pub use response::{Response, ResponseEnvelope};

@@ -208,11 +208,11 @@ pub enum Refusal {
         needed: u32,
     },
     /// The learner has not caught up enough to vote.
-    #[error("node {node} has not caught up: it is {behind} versions behind")]
+    #[error("node {node} has not caught up: it is {behind} entries behind")]
     NotCaughtUp {
         /// The learner.
         node: NodeId,
-        /// Versions of the leader's log that it is not known to hold.
+        /// Entries of the leader's log that it is not known to hold.
         behind: u64,
     },
     /// Another member listens there.

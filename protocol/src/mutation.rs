@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use crate::encoded::Parts;
 use crate::entry::{self, Payload, is_key};
 use crate::history::ClusterSettings;
-use crate::ids::{LeaseId, RequestId, Version};
+use crate::ids::{LeaseId, RequestId, Version, WriteId};
 use crate::lease::Lease;
 use crate::range::KeyValue;
 use crate::rejection::Limit;
@@ -41,6 +41,8 @@ pub struct Mutation {
     pub effects: Effects,
     /// The changes of everything else. They take effect after `effects`.
     pub controls: Vec<Control>,
+    /// The version of the state after it; `None` stands for the index of its entry.
+    pub version: Option<Version>,
 }
 
 /// The effects of one mutation. A single effect, the common case, is stored inline.
@@ -92,6 +94,29 @@ pub enum Control {
 }
 
 impl Entry {
+    /// The version of the state after this entry, unless it is an opening entry or a change of the members.
+    #[inline]
+    #[must_use]
+    pub fn version(&self) -> Option<Version> {
+        Some(self.mutation()?.version.unwrap_or(self.id.index.as_version()))
+    }
+
+    /// The version of the state after this entry, given the version and the settings before it.
+    #[must_use]
+    pub fn version_after(&self, before: Version, settings: &ClusterSettings) -> Version {
+        // The entry that makes a new cluster count its versions can only follow its first elections.
+        let is_founding = before == Version::FIRST && matches!(*self.body, Body::Open);
+        let is_counted = is_founding || settings.counts_versions();
+        self.version().unwrap_or(if is_counted { before } else { self.id.index.as_version() })
+    }
+
+    /// The identity that the rows of this entry's [effects](Self::key_effects) get.
+    #[inline]
+    #[must_use]
+    pub fn write_id(&self) -> WriteId {
+        WriteId::new(self.id.epoch, self.version().unwrap_or_default())
+    }
+
     /// The changes of keys that this entry makes.
     #[inline]
     #[must_use]
@@ -104,6 +129,12 @@ impl Entry {
     #[must_use]
     pub fn controls(&self) -> &[Control] {
         self.mutation().map_or(&[], |mutation| &mutation.controls)
+    }
+
+    /// The settings from this entry on, if it changes them.
+    #[must_use]
+    pub fn settings(&self) -> Option<ClusterSettings> {
+        self.mutation()?.settings()
     }
 
     /// The changes of users and roles that this entry makes.
@@ -135,7 +166,17 @@ impl Mutation {
     /// The mutation for a client's request that changes only keys.
     #[must_use]
     pub const fn of_request(request: RequestId, floor: u64, effects: Effects, outcome: Outcome) -> Self {
-        Self { completion: Some(Completion { request, floor, outcome }), effects, controls: Vec::new() }
+        let completion = Some(Completion { request, floor, outcome });
+        Self { completion, effects, controls: Vec::new(), version: None }
+    }
+
+    /// The settings from this mutation on, if it changes them.
+    #[must_use]
+    pub fn settings(&self) -> Option<ClusterSettings> {
+        self.controls.iter().rev().find_map(|control| match control {
+            Control::Settings(settings) => Some(*settings),
+            Control::PutLease(_) | Control::RemoveLease(_) | Control::Access(_) => None,
+        })
     }
 }
 

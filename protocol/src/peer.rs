@@ -9,6 +9,8 @@
 //! Any message may be lost: each is retransmitted, or superseded by a later one. Every message carries its
 //! epoch or configuration, so delayed, duplicated and reordered messages are harmless.
 
+mod key_answer;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::budget::{bounded, bounded_shared};
 use crate::entry::{Entry, Payload};
-use crate::ids::{EntryId, Epoch, Version};
+use crate::ids::{EntryId, Epoch, LogIndex, WriteId};
+
+pub use key_answer::{KeyAnswer, LastWrite};
 
 /// Maximum number of entries in one [`Append`].
 pub const MAX_ENTRIES: usize = 16_384;
@@ -147,7 +151,7 @@ pub struct Append<P> {
     #[serde(deserialize_with = "bounded_shared::<_, _, MAX_ENTRIES>")]
     pub entries: Vec<Arc<Entry<P>>>,
     /// Everything up to here is committed.
-    pub committed: Version,
+    pub committed: LogIndex,
 }
 
 /// The promise or the vote itself, or the reason for a refusal. Candidates and leaders count these.
@@ -159,8 +163,8 @@ pub enum VoteReply {
         epoch: Epoch,
         /// The last entry of this replica's log; its epoch is the accepted epoch.
         last: EntryId,
-        /// The last version that this replica knows to be committed.
-        committed: Version,
+        /// The last index that this replica knows to be committed.
+        committed: LogIndex,
     },
     /// Answers [`Vote::Write`].
     Write(AppendReply),
@@ -180,15 +184,15 @@ pub enum AppendReply {
     Accepted {
         /// The epoch of the append.
         epoch: Epoch,
-        /// The last version that is durable and equal to the leader's.
-        durable: Version,
+        /// The last index that is durable and equal to the leader's.
+        durable: LogIndex,
     },
     /// The logs differ at the append's `previous`.
     Diverged {
         /// The epoch of the append.
         epoch: Epoch,
-        /// The version at which they differ.
-        at: Version,
+        /// The index at which they differ.
+        at: LogIndex,
         /// The last entry of this replica at or before it that might match.
         hint: EntryId,
     },
@@ -203,8 +207,8 @@ pub enum Propagate<P> {
     Committed {
         /// The leader's epoch.
         epoch: Epoch,
-        /// The last committed version.
-        committed: Version,
+        /// The last committed index.
+        committed: LogIndex,
     },
     /// Committed entries for a lagging replica; they need no vote.
     Entries(Append<P>),
@@ -320,7 +324,7 @@ pub struct KeyProbe {
     pub key: Bytes,
     /// The entry that last wrote it at the requester; the value is sent back only if the replica holds
     /// another.
-    pub held: Option<EntryId>,
+    pub held: Option<WriteId>,
 }
 
 /// The durable entries of a replica for the sampled keys, at one moment.
@@ -342,8 +346,8 @@ pub struct Standing {
     pub last: EntryId,
     /// The highest epoch that this replica has promised to follow.
     pub promise: Epoch,
-    /// The last version that it knows to be committed.
-    pub committed: Version,
+    /// The last index that it knows to be committed.
+    pub committed: LogIndex,
 }
 
 impl Standing {
@@ -355,37 +359,6 @@ impl Standing {
     }
 }
 
-/// The last durable accepted entry of a replica for a key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum KeyAnswer {
-    /// The key is absent.
-    Absent {
-        /// The entry that deleted it. `None` if that, if ever, was applied (and so committed) long ago.
-        deleted: Option<EntryId>,
-    },
-    /// The key has a value.
-    Present {
-        /// The entry that wrote it.
-        id: EntryId,
-        /// CRC32C of the value. Two different ones under one id are corruption.
-        checksum: u32,
-        /// The value; `None` if the requester holds the same entry's, or if the response would become too
-        /// long.
-        value: Option<Bytes>,
-    },
-}
-
-impl KeyAnswer {
-    /// The last entry that touched the key, as far as it is known.
-    #[must_use]
-    pub const fn id(&self) -> Option<EntryId> {
-        match self {
-            Self::Absent { deleted } => *deleted,
-            Self::Present { id, .. } => Some(*id),
-        }
-    }
-}
-
 /// Sent periodically by the leader, and answered immediately. Keeps followers from suspecting the leader,
 /// tells them the commit position and their lag, and requests digests of their states.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -393,9 +366,9 @@ pub struct Heartbeat {
     /// Its epoch.
     pub epoch: Epoch,
     /// Everything up to here is committed, as far as the replica's log is known to equal the leader's.
-    pub committed: Version,
-    /// The leader's last version, against which a replica measures its lag.
-    pub last: Version,
+    pub committed: LogIndex,
+    /// The leader's last index, against which a replica measures its lag.
+    pub last: LogIndex,
     /// A part of the state that all replicas are to compare now. Repeated until the leader has their
     /// responses.
     pub compare: Option<Compare>,
@@ -407,9 +380,9 @@ pub struct Heartbeat {
 pub struct Compare {
     /// Which comparison of the epoch this is, counted from 1.
     pub round: u64,
-    /// The state after this version. It is not committed yet when the leader first asks, so no replica has
+    /// The state after this index. It is not committed yet when the leader first asks, so no replica has
     /// gone past it.
-    pub version: Version,
+    pub index: LogIndex,
     /// Where the part begins: a cursor as in [`SnapshotPosition`].
     pub begin: Bytes,
     /// The part ends before the row with which its keys and values would be longer than this, but has one row
@@ -443,8 +416,8 @@ pub struct HeartbeatReply {
     pub promise: Epoch,
     /// Its last durable entry.
     pub durable: EntryId,
-    /// The last version that its state has applied.
-    pub applied: Version,
+    /// The last index that its state has applied.
+    pub applied: LogIndex,
     /// Whether it is receiving a snapshot.
     pub restoring: bool,
     /// Whether its disk is nearly full: the leader then rejects writes that grow the data.

@@ -64,7 +64,7 @@ impl From<&Witness> for WitnessJson {
         Self {
             node: node.to_string(),
             round: *round,
-            last: EntryJson { epoch: last.epoch.to_string(), version: last.version.to_string() },
+            last: EntryJson { epoch: last.epoch.to_string(), version: last.index.to_string() },
             promise: promise.to_string(),
             committed: committed.to_string(),
             touched: touched.map(|entry| EntryJson {
@@ -100,7 +100,7 @@ fn row(witness: &Witness) -> Vec<String> {
         witness.node.to_string(),
         witness.round.to_string(),
         witness.last.epoch.to_string(),
-        witness.last.version.to_string(),
+        witness.last.index.to_string(),
         witness.promise.to_string(),
         witness.committed.to_string(),
         touched,

@@ -74,7 +74,7 @@ pub(crate) fn problems(statuses: &[EndpointStatus]) -> Vec<String> {
     problems
 }
 
-/// A node that is this many versions behind would delay all writes if another one failed. Nodes of a busy
+/// A node that is this many entries behind would delay all writes if another one failed. Nodes of a busy
 /// cluster are a few thousand behind, because the number is that of the last heartbeat.
 const FAR_BEHIND: u64 = 100_000;
 
@@ -88,7 +88,7 @@ fn problem(node: &EndpointStatus) -> Option<String> {
         }
         Ok(status) if !status.ready => Some(format!("{endpoint} is not ready")),
         Ok(status) if status.lag > FAR_BEHIND => {
-            Some(format!("{endpoint} is {} versions behind, and catching up", status.lag))
+            Some(format!("{endpoint} is {} entries behind, and catching up", status.lag))
         }
         Ok(_) => None,
     }

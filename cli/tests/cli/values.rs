@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use expect_test::expect;
 use quorumkv_protocol::client::{Consistency, Evidence, Got, Rule, Versioned, Witness};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Request, Response, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, Request, Response, Version, WriteId};
 
 use crate::fake::FakeNode;
 use crate::run::{command, kvctl, kvctl_at, kvctl_with};
@@ -112,10 +112,10 @@ fn evidence() -> Evidence {
     let witness = |node, last, decided| Witness {
         node: NodeId::new(node),
         round: 1,
-        last: EntryId::new(epoch, Version::new(last)),
+        last: EntryId::new(epoch, LogIndex::new(last)),
         promise: epoch,
-        committed: Version::new(41),
-        touched: (last > 41).then(|| EntryId::new(epoch, Version::new(42))),
+        committed: LogIndex::new(41),
+        touched: (last > 41).then(|| WriteId::new(epoch, Version::new(42))),
         decided,
     };
     Evidence {

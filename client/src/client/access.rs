@@ -43,7 +43,8 @@ impl Client {
         Ok(rows.into_iter().collect())
     }
 
-    /// Changes users and roles atomically, and returns the version of the change. Only an administrator may.
+    /// Changes users and roles atomically, and returns the cluster's version, which that does not raise. Only an
+    /// administrator may.
     ///
     /// A node enforces the change once its [`SecurityStatus::enforced`] has reached that version.
     ///

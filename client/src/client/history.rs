@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::client::request::RequestError;
 
 impl Client {
-    /// Turns history on for the whole cluster, or changes its retention. Returns the version of the change.
+    /// Turns history on for the whole cluster, or changes its retention. Returns the cluster's version.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -18,7 +18,7 @@ impl Client {
         Ok(self.command(Command::SetHistory(Some(retention))).await?.version)
     }
 
-    /// Turns history off for the whole cluster, and discards it. Returns the version of the change.
+    /// Turns history off for the whole cluster, and discards it. Returns the cluster's version.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -26,7 +26,7 @@ impl Client {
         Ok(self.command(Command::SetHistory(None)).await?.version)
     }
 
-    /// Discards the history before `version`. Returns the version of the change.
+    /// Discards the history before `version`. Returns the cluster's version.
     ///
     /// # Errors
     /// See [`RequestError`]. It is rejected if history is off, or if the version is compacted or in the future.

@@ -21,7 +21,7 @@ pub(crate) const MAX_RENEWALS: usize = Limit::LeasesPerRequest.value() as usize;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Revoked {
-    /// The version at which it ended.
+    /// The cluster's version after it has ended.
     pub version: Version,
     /// The number of keys that were deleted at that version. Keys beyond the limit of one transaction are
     /// deleted right afterwards.
@@ -40,7 +40,7 @@ impl Client {
         Ok(lease)
     }
 
-    /// As [`grant`](Self::grant), with a chosen id. Returns the version of the grant.
+    /// As [`grant`](Self::grant), with a chosen id. Returns the cluster's version.
     ///
     /// # Errors
     /// See [`RequestError`]. It is rejected if the id is in use.

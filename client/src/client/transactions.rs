@@ -14,8 +14,8 @@ use crate::txn::{Op, Txn};
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TxnResponse {
-    /// The version at which it was committed, which is that of every key that it put. For a transaction that only
-    /// reads, the version that was read.
+    /// The version that it made, which is that of every key that it put. For a transaction that has changed no
+    /// key, the version that was read.
     pub version: Version,
     /// Whether the outermost condition held.
     pub succeeded: bool,

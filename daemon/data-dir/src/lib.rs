@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use quorumkv_links::starts::StartsFile;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId};
 pub use quorumkv_server::data_dir::DataDirError;
 use quorumkv_server::data_dir::{Layout, LockedDir, io_error};
 use serde::{Deserialize, Serialize};
@@ -245,7 +245,7 @@ fn encode(identity: &Identity) -> Vec<u8> {
         id: membership.cluster.to_string(),
         members: membership.configuration.voters.iter().map(member).collect(),
         learners: membership.configuration.learners.iter().map(member).collect(),
-        version: membership.configuration.id.version.get(),
+        version: membership.configuration.id.index.get(),
     });
     let file = IdentityFile { format: FORMAT, node: identity.node.to_string(), cluster };
     let mut bytes = serde_json::to_vec_pretty(&file).expect("text and numbers always encode");
@@ -269,7 +269,7 @@ fn decode(bytes: &[u8]) -> Result<Identity, String> {
             let learners = cluster.learners.into_iter().map(member).collect::<Result<_, _>>()?;
             let id = cluster.id.parse().map_err(|_| format!("{:?} is not a cluster id", cluster.id))?;
             // Within the log of one cluster, the version alone says which configuration is newer.
-            let entry = EntryId::new(Epoch::ZERO, Version::new(cluster.version));
+            let entry = EntryId::new(Epoch::ZERO, LogIndex::new(cluster.version));
             let configuration = Configuration { id: entry, learners, ..Configuration::first(members) };
             Some(Membership { cluster: id, configuration })
         }

@@ -58,7 +58,7 @@ impl<'a> Import<'a> {
             Some(ClusterSettings { protocol: VERSIONS.highest, history: Some(retention), compacted });
         let mut import = Self { state, pending, named_leases: BTreeSet::new(), sizes, bytes: 0, progress };
         database.revisions(|revision, changes| import.commit(revision, changes))?;
-        if state.applied().version.get() < database.revision {
+        if state.applied().index.get() < database.revision {
             import.commit(database.revision, Vec::new())?;
         }
         Ok(import)
@@ -69,7 +69,7 @@ impl<'a> Import<'a> {
         let mut warnings = Vec::from_iter(metadata.has_alarm(AlarmType::Corrupt).then(|| CORRUPT.to_owned()));
         let Metadata { compacted, leases, auth, .. } = metadata;
         let leases = self.leases(leases, &mut warnings)?;
-        let (history, last) = (self.state.settings().history, self.state.applied().version);
+        let (history, last) = (self.state.settings().history, self.state.version());
         let mut inheritance = loader::inheritance(history, last, leases);
         inheritance.history_from = Some(Version::new(compacted));
         if with_users {
@@ -152,8 +152,10 @@ impl Keys for Import<'_> {
             changes.into_iter().map(|change| self.effect(change, version)).collect::<Result<_, _>>()?;
         let settings = self.pending.take_if(|settings| version >= settings.compacted);
         let controls = Vec::from_iter(settings.map(Control::Settings));
-        let body = Body::Write(Mutation { effects, controls, completion: None });
-        if self.state.gather_after_gap(&Entry { id: EntryId::new(EPOCH, version), body: body.into() })
+        let body = Body::Write(Mutation { effects, controls, ..Mutation::default() });
+        if self
+            .state
+            .gather_after_gap(&Entry { id: EntryId::new(EPOCH, version.lowest_index()), body: body.into() })
             == Fill::Low
         {
             return Ok(());

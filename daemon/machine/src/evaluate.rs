@@ -84,7 +84,7 @@ pub(crate) fn end_lease<S: StateView>(
         Control::PutLease(Lease { phase: LeasePhase::Ending, ..lease })
     };
     let effects = attached.keys.into_iter().map(|key| Effect::Delete { key }).collect();
-    Ok(Mutation { completion: None, effects, controls: vec![control] })
+    Ok(Mutation { effects, controls: vec![control], ..Mutation::default() })
 }
 
 /// One command's changes so far. They are discarded if it is rejected.
@@ -132,7 +132,7 @@ impl<S: StateView> Evaluation<'_, S> {
             }
             Command::Compact { version } => self.compact(version)?,
             Command::Access(change) => {
-                let changes = users::evaluate(change, &self.state.access(), self.state.next_version())?;
+                let changes = users::evaluate(change, &self.state.access(), self.state.next_index())?;
                 self.mutation.controls.extend(changes.into_iter().map(Box::new).map(Control::Access));
             }
             _ => return Err(Rejection::MalformedTransaction.into()),
@@ -197,20 +197,20 @@ impl<S: StateView> Evaluation<'_, S> {
 
     fn compact(&mut self, version: Version) -> Result<(), Rejection> {
         self.require_version(version)?;
-        if version == self.settings.compacted {
-            return Err(Rejection::Compacted { oldest: version });
+        if version <= self.settings.compacted {
+            return Err(Rejection::Compacted { oldest: self.settings.compacted });
         }
         self.settings.compacted = version;
         Ok(())
     }
 
     fn require_version(&self, version: Version) -> Result<(), Rejection> {
-        let newest = self.state.log.last();
+        let newest = self.state.version();
         if !self.has_history() {
             Err(Rejection::HistoryOff)
         } else if version > newest {
             Err(Rejection::FutureVersion { newest })
-        } else if version < self.settings.compacted {
+        } else if version < self.settings.compacted.min(newest) {
             Err(Rejection::Compacted { oldest: self.settings.compacted })
         } else {
             Ok(())

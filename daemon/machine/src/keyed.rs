@@ -1,6 +1,5 @@
 //! The [`Machine`] that the replica of kvd runs.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -9,8 +8,8 @@ use quorumkv_protocol::access::{Actor, Denial, Requirement};
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry, Mutation};
-use quorumkv_protocol::peer::{KeyAnswer, KeyProbe};
-use quorumkv_protocol::{ErrorCode, LeaseId, RequestId, Version};
+use quorumkv_protocol::peer::{KeyAnswer, KeyProbe, LastWrite};
+use quorumkv_protocol::{ErrorCode, LeaseId, LogIndex, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{
     AuthorizationError, LeaderTurn, LeaseRequest, Log, Machine, Proposal, Reply, Settings, Timestamp, Token,
@@ -41,7 +40,7 @@ pub struct Keyed<S> {
 impl<S: StateView> Keyed<S> {
     /// The replica's view of this state.
     pub fn new(state: S) -> Self {
-        let (overlay, compactor) = (Overlay::new(Version::ZERO), Compactor::default());
+        let (overlay, compactor) = (Overlay::new(LogIndex::ZERO), Compactor::default());
         Self {
             state,
             overlay,
@@ -70,9 +69,18 @@ impl<S: StateView> Keyed<S> {
         Some(Mutation { controls, ..Mutation::default() })
     }
 
+    /// Uses up a version if all remembered results have the present one, and some were evicted. No client could
+    /// otherwise show that its request is new (docs/design/writes.md#retries).
+    fn next_for_horizon(&self, log: &Log) -> Option<Mutation> {
+        mutant!(HorizonNotReached => return None);
+        let state = NewestState::new(&self.state, &self.overlay, log);
+        let horizon = Some(self.state.horizon()).filter(|&horizon| horizon > state.version())?;
+        Some(Mutation { version: Some(horizon), ..Mutation::default() })
+    }
+
     fn next_compaction(&mut self, turn: &LeaderTurn) -> Option<Mutation> {
         let settings = self.settings();
-        let (applied, retention) = (self.overlay.applied(), settings.history?);
+        let (retention, applied) = (settings.history?, self.state.version());
         let compacted =
             self.compactor.next_mark(&self.state, applied, retention, settings.compacted, turn)?;
         let controls = vec![Control::Settings(ClusterSettings { compacted, ..settings })];
@@ -89,14 +97,14 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 
     fn authorize(&mut self, proposal: &Proposal, log: &Log) -> Result<(), AuthorizationError> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
+        let state = NewestState::new(&self.state, &self.overlay, log);
         let (actor, command) = (&proposal.actor, &proposal.request.command);
         mutant!(NestedBranchUnchecked => self.authorizer.check(actor, &crate::wrong::WithoutNested(command), &state),
             else self.authorizer.check(actor, command, &state))
     }
 
     fn authorize_change(&mut self, actor: &Actor, log: &Log) -> Result<(), Denial> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
+        let state = NewestState::new(&self.state, &self.overlay, log);
         let rights = self.authorizer.rights(actor, &state)?;
         rights.map_or(Ok(()), |rights| rights.check(&Requirement::Membership).map(drop))
     }
@@ -108,14 +116,14 @@ impl<S: StateView> Machine for Keyed<S> {
         now: Timestamp,
         settings: &Settings,
     ) -> Result<Mutation, Unreadable> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
+        let state = NewestState::new(&self.state, &self.overlay, log);
         let count = self.lessor.as_ref().map_or(0, Lessor::count);
         let leases = LeaseBounds { count, keys_per_entry: settings.lease_keys_per_entry };
         let mutation = evaluate::evaluate(request, &state, leases, self.compactor.is_pristine())?;
         if let Some(lessor) = &mut self.lessor {
-            lessor.logged(&mutation, state.next_version(), now);
+            lessor.logged(&mutation, state.next_index(), now);
         }
-        Ok(mutation)
+        Ok(state.numbered(mutation))
     }
 
     fn protocol(&self) -> u16 {
@@ -124,11 +132,8 @@ impl<S: StateView> Machine for Keyed<S> {
 
     fn tick(&mut self, now: Timestamp) {
         if let ClusterSettings { history: Some(retention), compacted, .. } = self.settings() {
-            // After a restart, only the state knows which entry last changed a key. Age alone must not compact
-            // beyond it, because etcd's clients take it for the present.
-            let applied = self.overlay.applied();
-            let changed = self.state.last_change().map_or(applied, |changed| changed.min(applied));
-            self.compactor.sample(now, changed, retention, compacted);
+            // Age alone must not compact beyond the last change, because etcd's clients take it for the present.
+            self.compactor.sample(now, self.state.last_change(), retention, compacted);
         }
     }
 
@@ -138,7 +143,7 @@ impl<S: StateView> Machine for Keyed<S> {
     }
 
     fn lead(&mut self, log: &Log, turn: &mut LeaderTurn) -> Result<Option<Mutation>, Unreadable> {
-        let state = NewestState { state: &self.state, overlay: &self.overlay, log, passed: Cell::new(0) };
+        let state = NewestState::new(&self.state, &self.overlay, log);
         let lessor = self.lessor.get_or_insert_with(|| Lessor::new(&state, turn));
         // Renewals come first: a lease that is due is still live until its expiry is logged.
         let mut mutation = None;
@@ -147,7 +152,7 @@ impl<S: StateView> Machine for Keyed<S> {
         {
             let listed = lessor.revealed_by(&request.query);
             match self.authorizer.check_query(&request.actor, &request.query, listed, &state) {
-                Ok(()) => mutation = lessor.on_request(request, state.next_version(), turn),
+                Ok(()) => mutation = lessor.on_request(request, state.next_index(), turn),
                 Err(AuthorizationError::Denied(denial)) => {
                     turn.replies.push((request.token, Reply::NotPermitted(denial)));
                 }
@@ -163,9 +168,11 @@ impl<S: StateView> Machine for Keyed<S> {
             mutation = lessor.next_entry(&state, turn)?;
         }
         if let Some(mutation) = &mutation {
-            lessor.logged(mutation, state.next_version(), turn.now);
+            lessor.logged(mutation, state.next_index(), turn.now);
         }
-        Ok(mutation.or_else(|| self.next_upgrade(turn)).or_else(|| self.next_compaction(turn)))
+        let mutation = mutation.or_else(|| self.next_upgrade(turn)).or_else(|| self.next_for_horizon(log));
+        let mutation = mutation.or_else(|| self.next_compaction(turn));
+        Ok(mutation.map(|mutation| NewestState::new(&self.state, &self.overlay, log).numbered(mutation)))
     }
 
     fn stepped_down(&mut self) -> Vec<Token> {
@@ -173,17 +180,17 @@ impl<S: StateView> Machine for Keyed<S> {
         unanswered.chain(self.lease_requests.drain(..).map(|request| request.token)).collect()
     }
 
-    fn reset(&mut self, applied: Version) {
+    fn reset(&mut self, applied: LogIndex) {
         self.overlay = Overlay::new(applied);
         self.authorizer.clear();
-        self.compactor.changed(applied);
+        self.compactor.changed(self.state.version());
     }
 
     fn appended(&mut self, entry: &Entry) {
         self.overlay.add(entry);
         self.authorizer.appended(entry);
         if !entry.key_effects().is_empty() {
-            self.compactor.changed(entry.id.version);
+            self.compactor.changed(entry.write_id().version);
         }
     }
 
@@ -192,11 +199,15 @@ impl<S: StateView> Machine for Keyed<S> {
         mutant!(DroppedRightsKept => (), else self.authorizer.clear());
     }
 
-    fn applied(&mut self, upto: Version) {
+    fn applied(&mut self, upto: LogIndex) {
         self.overlay.mark_applied(upto);
     }
 
-    fn unapplied_version(&self, request: RequestId) -> Option<Version> {
+    fn version_at(&self, index: LogIndex, log: &Log) -> Version {
+        NewestState::new(&self.state, &self.overlay, log).version_at(index)
+    }
+
+    fn unapplied_index(&self, request: RequestId) -> Option<LogIndex> {
         self.overlay.request(request)
     }
 
@@ -204,33 +215,33 @@ impl<S: StateView> Machine for Keyed<S> {
         self.state.lookup(request, since)
     }
 
-    fn key_answer(&self, key: &[u8], limit: Version, log: &Log) -> Result<KeyAnswer, Unreadable> {
-        let Some((id, effect)) = self.overlay.touched(key, limit, log) else {
+    fn key_answer(&self, key: &[u8], limit: LogIndex, log: &Log) -> Result<KeyAnswer, Unreadable> {
+        let Some((write, effect)) = self.overlay.touched(key, limit, log) else {
             return Ok(match self.state.get(key)? {
                 Some(record) => {
-                    let checksum = record.checksum();
-                    KeyAnswer::Present { id: record.id, checksum, value: Some(record.value) }
+                    let (write, checksum) = (LastWrite::applied(record.id), record.checksum());
+                    KeyAnswer::Present { write, checksum, value: Some(record.value) }
                 }
                 None => KeyAnswer::Absent { deleted: None },
             });
         };
         Ok(match effect.value() {
             Some(value) => KeyAnswer::Present {
-                id,
+                write,
                 checksum: crc32c::crc32c(value),
                 // The value is accounted by its length, and the entry's is a slice of a larger buffer.
                 value: Some(Bytes::copy_from_slice(value)),
             },
-            None => KeyAnswer::Absent { deleted: Some(id) },
+            None => KeyAnswer::Absent { deleted: Some(write) },
         })
     }
 
-    fn probe_answer(&self, probe: &KeyProbe, limit: Version, log: &Log) -> Result<KeyAnswer, Unreadable> {
+    fn probe_answer(&self, probe: &KeyProbe, limit: LogIndex, log: &Log) -> Result<KeyAnswer, Unreadable> {
         if let Some(id) = probe.held
             && mutant!(SampleSkipsLog => true, else self.overlay.touched(&probe.key, limit, log).is_none())
             && let Some(checksum) = self.state.checksum(&probe.key, id)?
         {
-            return Ok(KeyAnswer::Present { id, checksum, value: None });
+            return Ok(KeyAnswer::Present { write: LastWrite::applied(id), checksum, value: None });
         }
         self.key_answer(&probe.key, limit, log)
     }

@@ -10,7 +10,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::MAX_SCAN_ITEMS;
 use quorumkv_protocol::lease::{Lease, LeaseAnswer, LeasePhase, LeaseQuery};
 use quorumkv_protocol::mutation::{Control, MAX_EFFECTS, Mutation};
-use quorumkv_protocol::{ErrorCode, LeaseId, Version};
+use quorumkv_protocol::{ErrorCode, LeaseId, LogIndex};
 use quorumkv_replica::{LeaderTurn, LeaseRequest, Reply, Timestamp, Token, Unreadable};
 
 use crate::evaluate::end_lease;
@@ -42,9 +42,9 @@ pub(crate) struct Lessor {
     /// are refused as overload.
     answers: VecDeque<PendingAnswer>,
     /// The last entry that granted, renewed or ended a lease.
-    last_change: Version,
+    last_change: LogIndex,
     /// Leases that have ended and still have keys, each with the last entry that deleted some.
-    ending: VecDeque<(Version, LeaseId)>,
+    ending: VecDeque<(LogIndex, LeaseId)>,
     /// When the next pass of checkpoints is due on the timers' clock, and the lease that it has reached.
     checkpoint: (Timestamp, LeaseId),
 }
@@ -55,7 +55,7 @@ struct PendingAnswer {
     token: Token,
     answer: LeaseAnswer,
     computed: Timestamp,
-    seen: Version,
+    seen: LogIndex,
     deadline: Timestamp,
 }
 
@@ -81,8 +81,8 @@ impl Lessor {
         self.timers.len()
     }
 
-    /// This leader logs the mutation at `version`.
-    pub(crate) fn logged(&mut self, mutation: &Mutation, version: Version, now: Timestamp) {
+    /// This leader logs the mutation at `index`.
+    pub(crate) fn logged(&mut self, mutation: &Mutation, index: LogIndex, now: Timestamp) {
         for control in &mutation.controls {
             match *control {
                 Control::Settings(_)
@@ -90,7 +90,7 @@ impl Lessor {
                 | Control::PutLease(Lease { phase: LeasePhase::Checkpointed { .. }, .. }) => continue,
                 Control::PutLease(Lease { id, phase: LeasePhase::Ending, .. }) => {
                     self.timers.remove(id);
-                    self.ending.push_back((version, id));
+                    self.ending.push_back((index, id));
                 }
                 Control::PutLease(Lease { id, ttl_ms, .. }) if self.timers.status(id).is_none() => {
                     self.timers.grant(id, ttl_ms, now);
@@ -98,7 +98,7 @@ impl Lessor {
                 Control::PutLease(_) => {}
                 Control::RemoveLease(id) => self.timers.remove(id),
             }
-            self.last_change = version;
+            self.last_change = index;
         }
     }
 
@@ -111,11 +111,11 @@ impl Lessor {
         self.timers.statuses(from).take(limit).map(|status| status.id)
     }
 
-    /// Handles a query. Returns the entry that has to be logged for it, at `next_version`.
+    /// Handles a query. Returns the entry that has to be logged for it, at `next_index`.
     pub(crate) fn on_request(
         &mut self,
         LeaseRequest { token, query, actor, deadline }: LeaseRequest,
-        next_version: Version,
+        next_index: LogIndex,
         turn: &mut LeaderTurn,
     ) -> Option<Mutation> {
         if self.answers.len() >= turn.settings.reads {
@@ -140,13 +140,13 @@ impl Lessor {
             }
         };
         let mutation = put_leases(renewed);
-        let seen = if mutation.is_some() { next_version } else { self.last_change };
+        let seen = if mutation.is_some() { next_index } else { self.last_change };
         self.answers.push_back(PendingAnswer { token, answer, computed: turn.now, seen, deadline });
         mutation
     }
 
     /// Advances the timers, and sends the answers that have become certain. The log ends with `last`.
-    pub(crate) fn advance(&mut self, turn: &mut LeaderTurn, last: Version) {
+    pub(crate) fn advance(&mut self, turn: &mut LeaderTurn, last: LogIndex) {
         self.timers.advance(self.served.advance(turn, last));
         let is_certain = |pending: &PendingAnswer| {
             mutant!(RenewalNotConfirmed => true, else pending.computed <= turn.confirmed)
@@ -172,9 +172,9 @@ impl Lessor {
     }
 
     /// The leases whose keys have to be deleted.
-    pub(crate) fn due(&self, applied: Version) -> impl Iterator<Item = LeaseId> {
+    pub(crate) fn due(&self, applied: LogIndex) -> impl Iterator<Item = LeaseId> {
         // Until its last deletes are applied, the state would list the keys of an ending lease again.
-        let ending = self.ending.iter().take_while(move |&&(version, _)| version <= applied);
+        let ending = self.ending.iter().take_while(move |&&(index, _)| index <= applied);
         ending.map(|&(_, id)| id).chain(self.timers.due())
     }
 

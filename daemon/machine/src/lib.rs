@@ -32,5 +32,5 @@ mod wrong;
 
 pub use keyed::Keyed;
 pub use state::StateView;
-pub use transaction::{EvaluationError, query, replay_gets};
+pub use transaction::{EvaluationError, query, replay_gets, version_seen};
 pub use view::{KeyView, ResponseBudget, Visitor, read_range, scan_layered};

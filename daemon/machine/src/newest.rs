@@ -10,9 +10,10 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::{Lease, LeasePhase};
-use quorumkv_protocol::mutation::{Effect, MAX_EFFECTS};
+use quorumkv_protocol::mutation::{Effect, MAX_EFFECTS, Mutation};
+use quorumkv_protocol::peer::LastWrite;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_protocol::{EntryId, LeaseId, Limit, Version};
+use quorumkv_protocol::{LeaseId, Limit, LogIndex, Version};
 use quorumkv_replica::{Log, Unreadable};
 
 use crate::overlay::Overlay;
@@ -29,7 +30,7 @@ pub(crate) struct NewestState<'a, S> {
     pub(crate) overlay: &'a Overlay,
     pub(crate) log: &'a Log,
     /// The unapplied changes that ranges have passed.
-    pub(crate) passed: Cell<usize>,
+    passed: Cell<usize>,
 }
 
 /// The keys of a lease, as many as one entry can delete.
@@ -39,15 +40,53 @@ pub(crate) struct AttachedKeys {
     pub(crate) is_complete: bool,
 }
 
-impl<S: StateView> NewestState<'_, S> {
+impl<'a, S: StateView> NewestState<'a, S> {
+    pub(crate) const fn new(state: &'a S, overlay: &'a Overlay, log: &'a Log) -> Self {
+        Self { state, overlay, log, passed: Cell::new(0) }
+    }
+
     /// Whether ranges have passed too many changes. They are then cut short, and their results are void.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.passed.get() > MAX_PASSED_CHANGES + self.overlay.large_changes()
     }
 
-    /// The version of the entry that is being evaluated.
-    pub(crate) fn next_version(&self) -> Version {
+    /// The index of the entry that is being evaluated.
+    pub(crate) fn next_index(&self) -> LogIndex {
         self.log.last().next()
+    }
+
+    /// The version after the last entry of the log.
+    pub(crate) fn version(&self) -> Version {
+        mutant!(VersionFromAppliedOnly => self.state.version(), else self.version_at(self.log.last()))
+    }
+
+    /// The version of the next change of keys, if it is the entry that is being evaluated.
+    pub(crate) fn next_version(&self) -> Version {
+        if self.settings().counts_versions() { self.version().next() } else { self.next_index().as_version() }
+    }
+
+    /// The version after an entry, from the last applied one on.
+    pub(crate) fn version_at(&self, index: LogIndex) -> Version {
+        let entries = |after: LogIndex| {
+            let indexes = (after.get() + 1..=index.get()).map(LogIndex::new);
+            indexes.map(|index| self.log.entry(index).expect("unapplied entries are in memory"))
+        };
+        let applied = self.overlay.applied();
+        let stated = entries(applied).rev().find_map(|entry| Some((entry.id.index, entry.version()?)));
+        let (known, version) = stated.unwrap_or_else(|| (applied, self.state.version()));
+        entries(known).fold(version, |version, entry| {
+            let settings = self.overlay.controls().settings_at(entry.id.index);
+            entry.version_after(version, &settings.unwrap_or_else(|| self.state.settings()))
+        })
+    }
+
+    /// Gives the next entry its version, if the cluster counts them from that entry on.
+    pub(crate) fn numbered(&self, mutation: Mutation) -> Mutation {
+        let version = mutation.settings().unwrap_or_else(|| self.settings()).counts_versions().then(|| {
+            let is_change = mutant!(UnchangedTakesVersion => true, else !mutation.effects.is_empty());
+            if is_change { self.version().next() } else { self.version() }
+        });
+        Mutation { version: mutation.version.or(version), ..mutation }
     }
 
     pub(crate) fn settings(&self) -> ClusterSettings {
@@ -119,7 +158,7 @@ impl<S: StateView> NewestState<'_, S> {
         table
     }
 
-    fn touched(&self, key: &[u8]) -> Option<(EntryId, &Effect)> {
+    fn touched(&self, key: &[u8]) -> Option<(LastWrite, &Effect)> {
         mutant!(EvaluatesAppliedOnly => None, else self.overlay.touched(key, self.log.last(), self.log))
     }
 }
@@ -141,8 +180,9 @@ impl<S: StateView> KeyView for NewestState<'_, S> {
         if mutant!(RangeMissesUnapplied => true, else span.is_empty()) {
             return self.state.scan(span, order, projection, visit);
         }
-        let change =
-            |key: &Bytes| self.touched(key).map(|(id, effect)| (key.clone(), effect.item(id.version)));
+        let change = |key: &Bytes| {
+            self.touched(key).map(|(write, effect)| (key.clone(), effect.item(write.id.version)))
+        };
         if self.is_exhausted() {
             return Ok(());
         }
@@ -157,7 +197,7 @@ impl<S: StateView> KeyView for NewestState<'_, S> {
 
     fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, Unreadable> {
         match self.touched(key) {
-            Some((id, effect)) => Ok(effect.item(id.version)),
+            Some((write, effect)) => Ok(effect.item(write.id.version)),
             None => self.state.item(key, projection),
         }
     }

@@ -6,9 +6,11 @@ use std::hash::Hash;
 
 use ahash::RandomState;
 use bytes::Bytes;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::mutation::{Effect, Entry, MAX_EFFECTS};
+use quorumkv_protocol::peer::LastWrite;
 use quorumkv_protocol::range::Span;
-use quorumkv_protocol::{EntryId, RequestId, Version};
+use quorumkv_protocol::{LogIndex, RequestId};
 use quorumkv_replica::Log;
 use smallvec::SmallVec;
 
@@ -17,7 +19,7 @@ use crate::controls::UnappliedControls;
 /// No sweep runs below this many keys and requests.
 const MIN_SWEEP_SIZE: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// Versions of unapplied entries by the key they touch and by the request they came from.
+/// Entries of unapplied entries by the key they touch and by the request they came from.
 ///
 /// Applied entries are removed lazily and in bulk, because removing one costs as much as adding it.
 #[derive(Debug)]
@@ -25,26 +27,26 @@ pub(crate) struct Overlay {
     /// Keyed by the hash of the key; a lookup compares the key with the entry's. The hash is randomized to
     /// resist collision attacks by clients. The replica stays deterministic, because collisions are not
     /// observable.
-    keys: HashMap<u64, Versions, RandomState>,
+    keys: HashMap<u64, Indexes, RandomState>,
     /// A superset of the touched keys, in order. The first range after a sweep builds it, so plain writes do not
     /// pay for it.
     ordered: OnceCell<BTreeSet<Bytes>>,
-    requests: HashMap<RequestId, Version, RandomState>,
+    requests: HashMap<RequestId, LogIndex, RandomState>,
     controls: UnappliedControls,
     /// Entries up to here are in the state.
-    applied: Version,
+    applied: LogIndex,
     /// The number of keys or requests that triggers the next sweep.
     sweep_at: usize,
     /// The last unapplied entry with more than [`MAX_EFFECTS`], and the effects of all such entries.
-    large: Option<(Version, usize)>,
+    large: Option<(LogIndex, usize)>,
 }
 
 /// In ascending order, each with the position of the effect in its entry. Few keys have more than one.
-type Versions = SmallVec<[(Version, usize); 2]>;
+type Indexes = SmallVec<[(LogIndex, usize); 2]>;
 
 impl Overlay {
     /// Nothing was accepted after `applied`.
-    pub(crate) fn new(applied: Version) -> Self {
+    pub(crate) fn new(applied: LogIndex) -> Self {
         Self {
             keys: HashMap::default(),
             ordered: OnceCell::new(),
@@ -57,7 +59,7 @@ impl Overlay {
     }
 
     /// The last entry that the state is known to hold.
-    pub(crate) const fn applied(&self) -> Version {
+    pub(crate) const fn applied(&self) -> LogIndex {
         self.applied
     }
 
@@ -73,9 +75,8 @@ impl Overlay {
     /// The keys in a span that is not empty which unapplied entries may have [touched](Self::touched), in order.
     pub(crate) fn keys_in(&self, span: &Span, log: &Log) -> impl DoubleEndedIterator<Item = &Bytes> {
         let ordered = self.ordered.get_or_init(|| {
-            let versions = (self.applied.get() + 1..=log.last().get()).map(Version::new);
-            let entries =
-                versions.map(|version| log.entry(version).expect("unapplied entries are in memory"));
+            let indexes = (self.applied.get() + 1..=log.last().get()).map(LogIndex::new);
+            let entries = indexes.map(|index| log.entry(index).expect("unapplied entries are in memory"));
             entries.flat_map(|entry| entry.key_effects()).map(owned_key).collect()
         });
         ordered.range::<[u8], _>(span.bounds())
@@ -85,42 +86,44 @@ impl Overlay {
     pub(crate) fn touched<'log>(
         &self,
         key: &[u8],
-        limit: Version,
+        limit: LogIndex,
         log: &'log Log,
-    ) -> Option<(EntryId, &'log Effect)> {
-        let versions = self.keys.get(&self.hash(key))?.iter().rev().copied();
-        let unapplied = versions.take_while(|&(version, _)| version > self.applied);
-        unapplied.skip_while(|&(version, _)| version > limit).find_map(|(version, position)| {
-            let entry = log.entry(version).expect("entries that are not applied are in memory");
+    ) -> Option<(LastWrite, &'log Effect)> {
+        let indexes = self.keys.get(&self.hash(key))?.iter().rev().copied();
+        let unapplied = indexes.take_while(|&(index, _)| index > self.applied);
+        unapplied.skip_while(|&(index, _)| index > limit).find_map(|(index, position)| {
+            let entry = log.entry(index).expect("entries that are not applied are in memory");
             let effect = &entry.key_effects()[position];
-            (effect.key() == key).then_some((entry.id, effect))
+            let id = entry.write_id();
+            let index = mutant!(SampleNamesVersion => id.version.lowest_index(), else index);
+            (effect.key() == key).then_some((LastWrite { id, index }, effect))
         })
     }
 
-    /// The version of a request's unapplied entry.
-    pub(crate) fn request(&self, request: RequestId) -> Option<Version> {
-        self.requests.get(&request).copied().filter(|&version| version > self.applied)
+    /// The index of a request's unapplied entry.
+    pub(crate) fn request(&self, request: RequestId) -> Option<LogIndex> {
+        self.requests.get(&request).copied().filter(|&index| index > self.applied)
     }
 
     /// The entry was appended to the log.
     pub(crate) fn add(&mut self, entry: &Entry) {
-        let (version, applied) = (entry.id.version, self.applied);
+        let (index, applied) = (entry.id.index, self.applied);
         for (position, effect) in entry.key_effects().iter().enumerate() {
-            let versions = self.keys.entry(self.hash(effect.key())).or_default();
-            if versions.first().is_some_and(|&(first, _)| first <= applied) {
-                versions.drain(..versions.partition_point(|&(version, _)| version <= applied));
+            let indexes = self.keys.entry(self.hash(effect.key())).or_default();
+            if indexes.first().is_some_and(|&(first, _)| first <= applied) {
+                indexes.drain(..indexes.partition_point(|&(index, _)| index <= applied));
             }
-            versions.push((version, position));
+            indexes.push((index, position));
         }
         if let Some(ordered) = self.ordered.get_mut() {
             ordered.extend(entry.key_effects().iter().map(owned_key));
         }
         if entry.key_effects().len() > MAX_EFFECTS {
-            self.large = Some((version, self.large_changes() + entry.key_effects().len()));
+            self.large = Some((index, self.large_changes() + entry.key_effects().len()));
         }
         self.controls.add(entry);
         if let Some(answered) = entry.completion() {
-            self.requests.insert(answered.request, version);
+            self.requests.insert(answered.request, index);
         }
         if self.keys.len().max(self.requests.len()) >= self.sweep_at {
             self.sweep();
@@ -130,22 +133,20 @@ impl Overlay {
     /// Forgets the entries that are applied.
     fn sweep(&mut self) {
         let applied = self.applied;
-        retain_sparse(&mut self.keys, |versions| {
-            versions.last().is_some_and(|&(version, _)| version > applied)
-        });
+        retain_sparse(&mut self.keys, |indexes| indexes.last().is_some_and(|&(index, _)| index > applied));
         self.ordered.take();
-        retain_sparse(&mut self.requests, |&version| version > applied);
+        retain_sparse(&mut self.requests, |&index| index > applied);
         self.sweep_at = MIN_SWEEP_SIZE.max(2 * self.keys.len().max(self.requests.len()));
         self.keys.shrink_to(self.sweep_at);
         self.requests.shrink_to(self.sweep_at);
     }
 
     /// The state holds all entries up to this one.
-    pub(crate) fn mark_applied(&mut self, upto: Version) {
+    pub(crate) fn mark_applied(&mut self, upto: LogIndex) {
         self.applied = upto;
         self.controls.applied(upto);
         // Otherwise its keys would stay until as many others are written.
-        if self.large.take_if(|(version, _)| *version <= upto).is_some() {
+        if self.large.take_if(|(index, _)| *index <= upto).is_some() {
             self.sweep();
         }
     }
@@ -154,14 +155,14 @@ impl Overlay {
     pub(crate) fn remove(&mut self, entry: &Entry) {
         self.controls.remove(entry);
         for effect in entry.key_effects() {
-            if let Some(versions) = self.keys.get_mut(&self.hash(effect.key())) {
-                while versions.last().is_some_and(|&(last, _)| last >= entry.id.version) {
-                    versions.pop();
+            if let Some(indexes) = self.keys.get_mut(&self.hash(effect.key())) {
+                while indexes.last().is_some_and(|&(last, _)| last >= entry.id.index) {
+                    indexes.pop();
                 }
             }
         }
         if let Some(answered) = entry.completion()
-            && self.requests.get(&answered.request) == Some(&entry.id.version)
+            && self.requests.get(&answered.request) == Some(&entry.id.index)
         {
             self.requests.remove(&answered.request);
         }
@@ -193,7 +194,7 @@ mod tests {
 
     use proptest::prelude::*;
     use quorumkv_protocol::mutation::{Body, Mutation, Outcome};
-    use quorumkv_protocol::{ClientId, Epoch, NodeId};
+    use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId};
     use smallvec::smallvec;
 
     use super::*;
@@ -206,10 +207,10 @@ mod tests {
     }
 
     /// An entry that touches one key, on behalf of a request with the number `sequence`.
-    fn entry(version: Version, key: usize, sequence: u64) -> Entry {
+    fn entry(index: LogIndex, key: usize, sequence: u64) -> Entry {
         let effects = smallvec![Effect::Delete { key: Bytes::from_static(KEYS[key]) }];
         let write = Mutation::of_request(request(sequence), 0, effects, Outcome::Applied);
-        Entry { id: EntryId::new(Epoch::new(1, NodeId::new(1)), version), body: Body::Write(write).into() }
+        Entry { id: EntryId::new(Epoch::new(1, NodeId::new(1)), index), body: Body::Write(write).into() }
     }
 
     #[derive(Clone, Copy, Debug)]
@@ -237,7 +238,7 @@ mod tests {
                 1..80,
             )
         ) {
-            let (mut log, mut overlay) = (Log::recover(&Recovered::fresh()), Overlay::new(Version::ZERO));
+            let (mut log, mut overlay) = (Log::recover(&Recovered::fresh()), Overlay::new(LogIndex::ZERO));
             let (mut applied, mut sequence, mut most) = (0, 0, 0);
             for step in steps {
                 let last = log.last().get();
@@ -250,26 +251,26 @@ mod tests {
                     }
                     Step::Apply(count) => {
                         applied = (applied + count).min(last);
-                        overlay.mark_applied(Version::new(applied));
+                        overlay.mark_applied(LogIndex::new(applied));
                     }
                     Step::Truncate(count) => {
                         let to = last.saturating_sub(count).max(applied);
-                        log.truncate_after(Version::new(to)).iter().for_each(|dropped| overlay.remove(dropped));
+                        log.truncate_after(LogIndex::new(to)).iter().for_each(|dropped| overlay.remove(dropped));
                     }
                 }
-                let versions = (applied + 1..=log.last().get()).map(Version::new);
-                let unapplied: Vec<&Arc<Entry>> = versions.filter_map(|version| log.entry(version)).collect();
+                let indexes = (applied + 1..=log.last().get()).map(LogIndex::new);
+                let unapplied: Vec<&Arc<Entry>> = indexes.filter_map(|index| log.entry(index)).collect();
                 for (key, limit) in KEYS.iter().flat_map(|key| (0..=last + 1).map(move |limit| (key, limit))) {
-                    let limit = Version::new(limit);
+                    let limit = LogIndex::new(limit);
                     let has_touched = |entry: &&&Arc<Entry>| entry.key_effects()[0].key() == *key;
-                    let newest = unapplied.iter().filter(has_touched).rfind(|entry| entry.id.version <= limit);
+                    let newest = unapplied.iter().filter(has_touched).rfind(|entry| entry.id.index <= limit);
                     let found = overlay.touched(key, limit, &log);
-                    prop_assert_eq!(found.map(|(id, _)| id), newest.map(|entry| entry.id));
+                    prop_assert_eq!(found.map(|(write, _)| write.index), newest.map(|entry| entry.id.index));
                 }
                 for request in (1..=sequence).map(request) {
                     let is_its = |entry: &&&Arc<Entry>| entry.completion().is_some_and(|its| its.request == request);
-                    let version = unapplied.iter().find(is_its).map(|entry| entry.id.version);
-                    prop_assert_eq!(overlay.request(request), version);
+                    let index = unapplied.iter().find(is_its).map(|entry| entry.id.index);
+                    prop_assert_eq!(overlay.request(request), index);
                 }
                 most = unapplied.len().max(most);
                 prop_assert!(overlay.requests.len() <= MIN_SWEEP_SIZE.max(2 * most), "what is applied goes at last");

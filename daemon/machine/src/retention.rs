@@ -35,10 +35,9 @@ impl Compactor {
         self.last_change = version;
     }
 
-    /// Whether this node has seen the whole log, and no entry has changed a key. A node that starts from a state
-    /// or installs a snapshot cannot tell.
+    /// Whether no entry has ever changed a key.
     pub(crate) fn is_pristine(&self) -> bool {
-        self.last_change == Version::ZERO
+        self.last_change <= Version::FIRST
     }
 
     /// Notes what is applied `now`.
@@ -53,7 +52,7 @@ impl Compactor {
         let version = applied.min(self.last_change);
         let interval = Duration::from_millis(retention.keep_ms) / STEPS_PER_PERIOD;
         let is_due = |&(at, sampled): &(Timestamp, Version)| version > sampled && now.since(at) >= interval;
-        if version > compacted && self.samples.back().is_none_or(is_due) {
+        if version > compacted && !self.is_pristine() && self.samples.back().is_none_or(is_due) {
             self.samples.truncate(MAX_SAMPLES - 1);
             self.samples.push_back((now, version));
         }

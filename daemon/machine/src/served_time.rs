@@ -5,7 +5,7 @@
 //! so is one step of served time.
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 use quorumkv_replica::{LeaderTurn, Timestamp};
 
 /// The served time of one epoch.
@@ -13,7 +13,7 @@ use quorumkv_replica::{LeaderTurn, Timestamp};
 pub(crate) struct ServedTime {
     served: Timestamp,
     /// A confirmed time, and the last entry of the log when it was confirmed.
-    probe: Option<(Timestamp, Version)>,
+    probe: Option<(Timestamp, LogIndex)>,
     /// When the last probe began. Answers to earlier heartbeats may have queued up during an outage.
     began: Timestamp,
 }
@@ -24,7 +24,7 @@ impl ServedTime {
     }
 
     /// Returns the served time of a leader whose log ends with `last`.
-    pub(crate) fn advance(&mut self, turn: &LeaderTurn, last: Version) -> Timestamp {
+    pub(crate) fn advance(&mut self, turn: &LeaderTurn, last: LogIndex) -> Timestamp {
         let confirmed = mutant!(LeasesOnLocalClock => turn.now, else turn.confirmed);
         let is_recent = mutant!(LateAnswersExpireLeases => true, else confirmed >= self.began);
         if self.probe.is_none() && is_recent {

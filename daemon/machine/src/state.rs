@@ -8,13 +8,13 @@ use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_protocol::{LeaseId, RequestId, Version, WriteId};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, Unreadable};
 
 use crate::view::KeyView;
 
-/// The applied state: every committed entry up to some version, and nothing else.
+/// The applied state: every committed entry up to some index, and nothing else.
 ///
 /// It may be ahead of the last [`Input::Applied`](quorumkv_replica::Input::Applied), never behind it. It may also advance
 /// during a [scan](KeyView::scan): the replica takes from it only the keys that no later entry has touched.
@@ -31,7 +31,7 @@ pub trait StateView: KeyView<Error = Unreadable> {
     ///
     /// # Errors
     /// [`Unreadable`].
-    fn checksum(&self, key: &[u8], id: EntryId) -> Result<Option<u32>, Unreadable> {
+    fn checksum(&self, key: &[u8], id: WriteId) -> Result<Option<u32>, Unreadable> {
         Ok(self.get(key)?.filter(|record| record.id == id).map(|record| record.checksum()))
     }
 
@@ -40,6 +40,12 @@ pub trait StateView: KeyView<Error = Unreadable> {
 
     /// The status of a request that was first sent when `since` was committed.
     fn lookup(&self, request: RequestId, since: Version) -> RequestStatus;
+
+    /// The [horizon](quorumkv_replica::requests::Requests::horizon) of the results of requests.
+    fn horizon(&self) -> Version;
+
+    /// The version after the last applied entry.
+    fn version(&self) -> Version;
 
     /// The settings. They are read for every write.
     fn settings(&self) -> ClusterSettings;
@@ -69,9 +75,10 @@ pub trait StateView: KeyView<Error = Unreadable> {
         true
     }
 
-    /// The version of the last change of a key, or the compaction mark if that is later; `None` if it is not known.
-    fn last_change(&self) -> Option<Version> {
-        None
+    /// The version of the last change of a key. It differs from the present one only in a cluster that does not
+    /// [count its versions](ClusterSettings::counts_versions) yet.
+    fn last_change(&self) -> Version {
+        self.version()
     }
 
     /// The lowest compaction mark with which the history would take at most about this many bytes. Any version

@@ -50,8 +50,16 @@ pub fn query<V: KeyView>(
     Ok(TransactionResult { at, path, reads })
 }
 
+/// The version of the state on which a committed transaction was executed, given its result.
+#[must_use]
+pub fn version_seen(transaction: &Transaction, path: Path, deleted: u32, version: Version) -> Version {
+    let is_put = |step: &&Step| matches!(step, Step::Put { .. } | Step::Update { .. });
+    let is_change = deleted > 0 || transaction.steps_on(path).iter().any(is_put);
+    if mutant!(UnchangedGetsReadEarlier => true, else is_change) { version.previous() } else { version }
+}
+
 /// The results of the gets of a transaction that was committed at `version` with this path. `before` is the state
-/// at the previous version.
+/// that it has [seen](version_seen).
 ///
 /// # Errors
 /// The state cannot be read.

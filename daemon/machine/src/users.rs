@@ -6,17 +6,19 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::{
     AccessChange, AccessTable, Action, ROOT_ROLE, Record, Row, RowChange, RowKey, User,
 };
-use quorumkv_protocol::{Limit, Rejection, Version};
+use quorumkv_protocol::{Limit, LogIndex, Rejection};
 
 /// The new record of each row that changes; `None` if the row is removed.
 type Records = BTreeMap<RowKey, Option<Record>>;
 
-/// The changes of rows for a [valid](AccessChange::validate) request, as the entry at `version`.
+/// The changes of rows for a [valid](AccessChange::validate) request, as the entry at `index`. They change
+/// no key, so that index is what distinguishes their versions.
 pub(crate) fn evaluate(
     change: AccessChange,
     table: &AccessTable,
-    version: Version,
+    index: LogIndex,
 ) -> Result<Vec<RowChange>, Rejection> {
+    let version = index.as_version();
     let mut records = Records::new();
     for edit in change.edits {
         let key = edit.key();

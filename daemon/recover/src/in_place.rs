@@ -46,7 +46,7 @@ pub fn in_place<E: From<RecoverError>>(
         );
         return Err(RecoverError::Log { path: kvd_dir.to_owned(), reason }.into());
     }
-    let last = survivor.last.version;
+    let last = survivor.last_version();
     tracing::warn!(%last, "making a new cluster of this node alone: writes that only other members have are lost");
     let skipped_to = bump::apply(last, bump::default(survivor.written, SystemTime::now()))?;
     let replacement = Replacement::begin(kvd_dir)?;

@@ -244,7 +244,7 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     let worth = |survivor: &&Survivor| (survivor.last, survivor.state_doubt.is_none());
     let best = survivors.iter().max_by_key(worth).expect("clap demands one directory");
     let bump = flags.bump.unwrap_or_else(|| bump::default(best.written, SystemTime::now()));
-    let skipped_to = bump::apply(best.last.version, bump)?;
+    let skipped_to = bump::apply(best.last_version(), bump)?;
     let report = Report::new(&survivors, best, bump);
     match report.present_voters() {
         _ if flags.force => {}

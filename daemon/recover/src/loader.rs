@@ -8,7 +8,7 @@ use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::KeyValue;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, NodeId, Version, WriteId};
 
 use crate::RecoverError;
 use crate::new::Inheritance;
@@ -37,7 +37,8 @@ impl Loader {
     /// Begins to replace the content of a state by that of a cluster at this version.
     pub fn begin(state: &State, version: Version) -> Result<Self, RecoverError> {
         Ok(Self {
-            staging: Staging::begin(state, EntryId::new(EPOCH, version)).map_err(RecoverError::make)?,
+            staging: Staging::begin(state, EntryId::new(EPOCH, version.lowest_index()))
+                .map_err(RecoverError::make)?,
             batch: Vec::new(),
             batch_bytes: 0,
             written: (0, 0),
@@ -55,7 +56,7 @@ impl Loader {
         let meta = KeyMeta::of(&item);
         self.batch_bytes += item.key.len() + item.value.len();
         self.batch
-            .push((item.key, Record::new(EntryId::new(EPOCH, item.version), item.value).with_meta(meta)));
+            .push((item.key, Record::new(WriteId::new(EPOCH, item.version), item.value).with_meta(meta)));
         if self.batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_KEYS { self.write() } else { Ok(()) }
     }
 

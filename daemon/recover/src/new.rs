@@ -56,8 +56,8 @@ pub struct NewCluster {
     node: NodeId,
     /// The address of the node, if it is known.
     address: Option<String>,
-    /// The entry that makes the node the only member. The log begins after it.
-    opening: EntryId,
+    /// The version with which the cluster begins.
+    opening: Version,
 }
 
 impl NewCluster {
@@ -96,7 +96,7 @@ impl NewCluster {
         format!(
             "versions: {bump} are skipped, and new writes get versions above {}\n\
              made: cluster {cluster} with node {node}{at}, in {}",
-            opening.version,
+            opening,
             to.display()
         )
     }
@@ -113,23 +113,23 @@ impl NewCluster {
             "cluster": self.cluster.to_string(),
             "node": self.node.to_string(),
             "address": self.address,
-            "opening": self.opening.version.to_string(),
+            "opening": self.opening.to_string(),
         })
     }
 }
 
-/// Makes a directory with its filled state that of a node in a new cluster. Returns the entry after which the log begins.
+/// Makes a directory with its filled state that of a node in a new cluster. Returns the version of that cluster.
 pub fn found(
     mut data_dir: DataDir,
     state: State,
     inheritance: Inheritance,
     node: NodeId,
     Membership { cluster, configuration }: Membership,
-) -> Result<EntryId, RecoverError> {
+) -> Result<Version, RecoverError> {
     let configuration = open(&state, inheritance, node, configuration).map_err(RecoverError::make)?;
+    let opening = state.version();
     drop(state);
-    let opening = configuration.id;
-    write_log(&data_dir, opening).map_err(RecoverError::make)?;
+    write_log(&data_dir, configuration.id).map_err(RecoverError::make)?;
     data_dir.adopt(node)?;
     data_dir.join(Membership { cluster, configuration })?;
     Ok(opening)
@@ -145,12 +145,14 @@ fn open(
 ) -> Result<Configuration, Box<dyn std::error::Error>> {
     let Inheritance { epoch, skipped_to, history_from, settings, leases, access } = inheritance;
     let epoch = Epoch::new(epoch + 1, node);
-    let next = || EntryId::new(epoch, state.applied().version.next());
-    state.skip_to(skipped_to)?;
+    let next = || EntryId::new(epoch, state.applied().index.next());
+    let kept = state.version();
+    state.skip_to(state.applied().index.max(skipped_to.lowest_index()))?;
+    let version = next().index.as_version();
+    let counted = settings.is_some_and(|settings| settings.counts_versions()).then_some(skipped_to.max(kept));
     // Watches and reads from before the gap must fail, because the old cluster may have gone on.
-    let compacted = history_from.unwrap_or(next().version);
+    let compacted = history_from.unwrap_or(counted.map_or(version, |first| first.max(kept.next())));
     let settings = settings.map(|settings| ClusterSettings { compacted, ..settings });
-    let version = next().version;
     let put = |record| Control::Access(Box::new(RowChange::Put(Row { version, created: version, record })));
     let controls: Vec<_> = settings
         .map(Control::Settings)
@@ -159,7 +161,7 @@ fn open(
         .chain(access.into_iter().map(put))
         .collect();
     if !controls.is_empty() {
-        let body = Body::Write(Mutation { controls, ..Mutation::default() });
+        let body = Body::Write(Mutation { controls, version: counted, ..Mutation::default() });
         state.apply(&[Entry { id: next(), body: body.into() }])?;
     }
     let configuration = Configuration { id: next(), ..configuration };

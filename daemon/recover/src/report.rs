@@ -93,7 +93,7 @@ impl<'a> Report<'a> {
                 text,
                 "users: {users} users and {roles} roles are as they were at version {}; repeat later removals and \
                  changes of secrets",
-                best.last.version
+                best.last_version()
             );
             if !best.access().settings().is_some_and(|settings| settings.auth_enabled) {
                 let _ = writeln!(text, "warning: {OPEN}");
@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
     }
 
     fn kept(&self) -> String {
-        let (applied, last) = (self.best.applied.version, self.best.last.version);
+        let (applied, last) = (self.best.state.version(), self.best.last_version());
         if applied == last {
             format!("versions up to {last}, all of them committed")
         } else {
@@ -137,7 +137,7 @@ impl<'a> Report<'a> {
         } else {
             format!(
                 "every version after {}: a write was acknowledged when {quorum} of {voters} nodes had it, and {missing}",
-                self.best.last.version
+                self.best.last_version()
             )
         }
     }
@@ -152,8 +152,8 @@ impl<'a> Report<'a> {
                 json!({
                     "directory": survivor.path.display().to_string(),
                     "node": survivor.node.to_string(),
-                    "last": survivor.last.version.to_string(),
-                    "applied": survivor.applied.version.to_string(),
+                    "last": survivor.last_version().to_string(),
+                    "applied": survivor.state.version().to_string(),
                     "log_lost": survivor.log_lost,
                     "state_damaged": survivor.state_doubt,
                     "best": std::ptr::eq(survivor, best),
@@ -161,15 +161,15 @@ impl<'a> Report<'a> {
             })
             .collect();
         let latest = self.latest();
-        let lost_after = (!self.loses_nothing()).then(|| best.last.version.to_string());
+        let lost_after = (!self.loses_nothing()).then(|| best.last_version().to_string());
         let (users, roles) = self.users_and_roles().unwrap_or_default();
         json!({
             "old_cluster": best.cluster.to_string(),
             "survivors": survivors,
             "voters": latest.voters.len(),
             "voters_present": self.present(latest),
-            "kept_to": best.last.version.to_string(),
-            "committed_to": best.applied.version.to_string(),
+            "kept_to": best.last_version().to_string(),
+            "committed_to": best.state.version().to_string(),
             "may_be_lost_after": lost_after,
             "users": users,
             "roles": roles,

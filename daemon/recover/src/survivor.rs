@@ -11,7 +11,7 @@ use quorumkv_links::log::{entry_id, epoch, read_entries};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
 use quorumkv_wal as wal;
 
 use crate::RecoverError;
@@ -54,6 +54,15 @@ pub(crate) struct Survivor {
 }
 
 impl Survivor {
+    /// The version after its last entry.
+    pub(crate) fn last_version(&self) -> Version {
+        let mut settings = self.state.settings();
+        self.unapplied.iter().fold(self.state.version(), |version, entry| {
+            settings = entry.settings().unwrap_or(settings);
+            entry.version_after(version, &settings)
+        })
+    }
+
     /// Opens a directory. With `force`, a damaged state is used as far as it can be read. A directory that
     /// cannot be written is copied into `scratch`. So is one of an earlier release, which must stay able to open it.
     pub(crate) fn open(path: &Path, force: bool, scratch: &Path) -> Result<Self, RecoverError> {
@@ -115,10 +124,10 @@ impl Survivor {
         };
         self.log_lost = loss.map(|loss| loss.to_string());
         self.promise = self.promise.max(found.promise.map_or(Epoch::ZERO, epoch));
-        if reader.mark(self.applied.version.get()).map(entry_id) != Some(self.applied) {
+        if reader.mark(self.applied.index.get()).map(entry_id) != Some(self.applied) {
             // The state is ahead of the log, or the log begins after the state.
             let base = entry_id(found.base);
-            if base.version > self.applied.version {
+            if base.index > self.applied.index {
                 self.log_lost = Some(format!("it begins after entry {base}, and the state ends before"));
             } else if self.state.configuration().is_quorum(|voter| voter == self.node) {
                 // A sole voter applies only what is durable in its own log.
@@ -128,12 +137,12 @@ impl Survivor {
         }
         self.last = entry_id(found.last);
         self.promise = self.promise.max(self.last.epoch);
-        let mut next = self.applied.version.next();
-        while next <= self.last.version {
+        let mut next = self.applied.index.next();
+        while next <= self.last.index {
             let entries =
                 read_entries(&reader, next, READ_BYTES).map_err(|error| failed(error.to_string()))?;
             self.unapplied.extend(entries);
-            next = self.unapplied.last().map_or(next, |entry| entry.id.version.next());
+            next = self.unapplied.last().map_or(next, |entry| entry.id.index.next());
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use kvd_state::{Options, State, View};
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LogIndex, NodeId, RequestId, Version};
 
 /// The entries that are applied together.
 const ENTRIES: u64 = 128;
@@ -29,7 +29,7 @@ fn entry(version: u64) -> Entry {
     // The step has no divisor in common with the number of keys, so that all keys are written, in no order.
     let effects = vec![Effect::put(key(version * 7919), vec![b'v'; 256].into())].into();
     let write = Mutation::of_request(request, version.saturating_sub(256), effects, Outcome::Applied);
-    let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version));
+    let id = EntryId::new(Epoch::new(1, NodeId::new(1)), LogIndex::new(version));
     Entry { id, body: Body::Write(write).into() }
 }
 
@@ -65,7 +65,7 @@ fn measure(criterion: &mut Criterion, name: &str, settings: ClusterSettings) {
         version += ENTRIES;
         (first..=version).map(entry).collect()
     };
-    while state.applied().version < Version::new(2 * KEYS) {
+    while state.applied().index < LogIndex::new(2 * KEYS) {
         state.apply(&entries()).expect("the disk works");
     }
     let mut group = criterion.benchmark_group(name);

@@ -12,7 +12,7 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Effect, Entry};
 use quorumkv_protocol::range::Order;
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
+use quorumkv_protocol::{LeaseId, LogIndex, RequestId, Version, frame};
 use quorumkv_replica::footprint;
 use quorumkv_replica::requests::{Changes, Requests, Row};
 use smallvec::{SmallVec, smallvec};
@@ -20,6 +20,7 @@ use smallvec::{SmallVec, smallvec};
 use crate::Record;
 use crate::format::{self, ChangeId, ChangeRow};
 use crate::ledger::Ledger;
+use crate::position::Position;
 use crate::store::is_key;
 
 /// The approximate memory of a key, a change or a lease, besides its own bytes.
@@ -38,13 +39,11 @@ type Indexes = SmallVec<[u32; 4]>;
 /// The combined effect of consecutive entries. Each key reaches `data` once.
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
-    /// The entry before the first one, and the settings then.
-    pub(crate) before: EntryId,
+    /// The position before the first entry, and the settings then.
+    pub(crate) before: Position,
     pub(crate) settings_before: ClusterSettings,
-    /// The last change of the history up to that entry, unless it is unknown. Any compacted version stands for none.
-    pub(crate) changed_before: Option<Version>,
-    /// The last of the entries, and the settings after it.
-    pub(crate) applied: EntryId,
+    /// The position and the settings after the last entry.
+    pub(crate) end: Position,
     pub(crate) settings: ClusterSettings,
     /// The approximate memory.
     pub(crate) bytes: usize,
@@ -65,9 +64,9 @@ pub(crate) struct Batch {
     /// Their size, without the rows that they replace in the database.
     pub(crate) history_size: Ledger,
     /// `None` if the entry removes the lease.
-    leases: BTreeMap<(LeaseId, Version), Option<Lease>>,
+    leases: BTreeMap<(LeaseId, LogIndex), Option<Lease>>,
     /// The changes of users and roles, in the order of the log.
-    access: Vec<(Version, RowChange)>,
+    access: Vec<(LogIndex, RowChange)>,
     /// The keys that were put with a lease. A later change may have detached them.
     attached: BTreeSet<(LeaseId, Bytes)>,
     /// The results of these entries that are still needed. They are gathered only when the batch is moved.
@@ -123,13 +122,12 @@ impl<'a> KeyChanges<'a> {
 }
 
 impl Batch {
-    /// An empty batch that follows this entry.
-    pub(crate) fn after(applied: EntryId, settings: ClusterSettings) -> Self {
+    /// An empty batch that follows this position.
+    pub(crate) fn after(position: Position, settings: ClusterSettings) -> Self {
         Self {
-            before: applied,
+            before: position,
             settings_before: settings,
-            changed_before: None,
-            applied,
+            end: position,
             settings,
             bytes: 0,
             taken: 0,
@@ -152,8 +150,7 @@ impl Batch {
 
     /// The empty batch that follows this one. If it `is_ordered`, it keeps its keys sorted from the start.
     pub(crate) fn successor(&self, is_ordered: bool) -> Self {
-        let mut next = Self::after(self.applied, self.settings);
-        next.changed_before = self.last_change(self.applied.version);
+        let mut next = Self::after(self.end, self.settings);
         // Keys that were written recently are likely to be written again.
         next.data.reserve(self.data.len());
         next.changes.reserve(self.changes.len());
@@ -164,25 +161,26 @@ impl Batch {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.applied == self.before
+        self.end.applied == self.before.applied
     }
 
     /// Applies an entry, and updates the table of requests. Readers still need the changes up to `pinned`.
     pub(crate) fn add(&mut self, entry: &Entry, requests: &mut Requests, pinned: Version) {
-        let (before, id) = (self.applied, entry.id);
-        assert!(id.version == before.version.next(), "{id} does not follow {before}");
+        let (before, id) = (self.end.applied, entry.id);
+        assert!(id.index == before.index.next(), "{id} does not follow {before}");
         assert!(id.epoch >= before.epoch, "{id} is of an older epoch than {before}");
-        self.applied = id;
         self.taken += footprint(entry);
         // The entry that turns history on is the first in it, so the settings come before the keys.
         for control in entry.controls() {
             match *control {
                 Control::Settings(settings) => self.settings = settings,
-                Control::PutLease(lease) => self.set_lease(lease.id, id.version, Some(lease)),
-                Control::RemoveLease(lease) => self.set_lease(lease, id.version, None),
-                Control::Access(ref change) => self.add_access(id.version, RowChange::clone(change)),
+                Control::PutLease(lease) => self.set_lease(lease.id, id.index, Some(lease)),
+                Control::RemoveLease(lease) => self.set_lease(lease, id.index, None),
+                Control::Access(ref change) => self.add_access(id.index, RowChange::clone(change)),
             }
         }
+        self.end = self.end.after(entry, &self.settings);
+        let id = entry.write_id();
         for (position, effect) in (0..).zip(entry.key_effects()) {
             let key = effect.key();
             assert!(is_key(key), "a key of {} bytes was let into the log", key.len());
@@ -203,9 +201,9 @@ impl Batch {
         if let Some(configuration) = entry.configuration() {
             self.configuration = Some(configuration.clone());
         }
-        let Changes { removed, horizon, .. } = requests.apply(entry);
-        for (request, version) in removed {
-            if version <= self.before.version {
+        let Changes { removed, horizon, .. } = requests.apply(entry, self.end.version);
+        for (request, index) in removed {
+            if index <= self.before.applied.index {
                 self.bytes += size_of::<RequestId>();
                 self.forgotten.push(request);
             }
@@ -221,15 +219,15 @@ impl Batch {
         for (key, change) in changes {
             self.set(key, change.clone(), Version::ZERO);
         }
-        for (&(id, version), &lease) in &next.leases {
-            self.set_lease(id, version, lease);
+        for (&(id, index), &lease) in &next.leases {
+            self.set_lease(id, index, lease);
         }
-        for (version, change) in next.access.iter().cloned() {
-            self.add_access(version, change);
+        for (index, change) in next.access.iter().cloned() {
+            self.add_access(index, change);
         }
         self.forgotten.extend(&next.forgotten);
         Self {
-            applied: next.applied,
+            end: next.end,
             settings: next.settings,
             taken: self.taken + next.taken,
             horizon: next.horizon.or(self.horizon),
@@ -277,19 +275,19 @@ impl Batch {
         }
     }
 
-    fn set_lease(&mut self, id: LeaseId, version: Version, lease: Option<Lease>) {
+    fn set_lease(&mut self, id: LeaseId, index: LogIndex, lease: Option<Lease>) {
         self.bytes += OVERHEAD_BYTES;
-        self.leases.insert((id, version), lease);
+        self.leases.insert((id, index), lease);
     }
 
-    fn add_access(&mut self, version: Version, change: RowChange) {
+    fn add_access(&mut self, index: LogIndex, change: RowChange) {
         self.bytes += OVERHEAD_BYTES + frame::encoded_length(&change);
-        self.access.push((version, change));
+        self.access.push((index, change));
     }
 
-    /// The changes of users and roles up to a version, in the order of the log.
-    pub(crate) fn access_upto(&self, upto: Version) -> impl Iterator<Item = &RowChange> {
-        self.access.iter().take_while(move |(version, _)| *version <= upto).map(|(_, change)| change)
+    /// The changes of users and roles up to an index, in the order of the log.
+    pub(crate) fn access_upto(&self, upto: LogIndex) -> impl Iterator<Item = &RowChange> {
+        self.access.iter().take_while(move |(index, _)| *index <= upto).map(|(_, change)| change)
     }
 
     /// The last change of each changed user or role.
@@ -326,26 +324,20 @@ impl Batch {
         KeyChanges { all: &self.changes, indexes: self.data.get(key)? }.at(version)
     }
 
-    /// The last change of a lease up to a version.
-    pub(crate) fn lease_at(&self, id: LeaseId, version: Version) -> Option<Option<Lease>> {
-        self.leases.range((id, Version::ZERO)..=(id, version)).next_back().map(|(_, lease)| *lease)
+    /// The last change of a lease up to an index.
+    pub(crate) fn lease_at(&self, id: LeaseId, index: LogIndex) -> Option<Option<Lease>> {
+        self.leases.range((id, LogIndex::ZERO)..=(id, index)).next_back().map(|(_, lease)| *lease)
     }
 
     /// The first changed lease from this id on.
     pub(crate) fn next_lease(&self, from: LeaseId) -> Option<LeaseId> {
-        self.leases.range((from, Version::ZERO)..).next().map(|((id, _), _)| *id)
+        self.leases.range((from, LogIndex::ZERO)..).next().map(|((id, _), _)| *id)
     }
 
     /// The first key after this one that was put with a lease.
     pub(crate) fn next_attached(&self, lease: LeaseId, after: Bytes) -> Option<Bytes> {
         let (next, key) = self.attached.range((Bound::Excluded((lease, after)), Bound::Unbounded)).next()?;
         (*next == lease).then(|| key.clone())
-    }
-
-    /// The last change of the history up to a version that no later batch has, if this batch can tell.
-    pub(crate) fn last_change(&self, upto: Version) -> Option<Version> {
-        let own = self.history[..self.history.partition_point(|(id, _)| id.version <= upto)].last();
-        own.map(|(id, _)| id.version).or(self.changed_before.filter(|&changed| changed <= upto))
     }
 
     /// The first change of the history from this one on.

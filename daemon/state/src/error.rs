@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kvd_storage_engine as tables;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 use thiserror::Error;
 
 use crate::format::Malformed;
@@ -265,10 +265,10 @@ pub enum InstallError {
     /// The state is ahead of the snapshot. It is unchanged.
     #[error("the snapshot is at {snapshot}, the state at {applied}")]
     Behind {
-        /// The snapshot's version.
-        snapshot: Version,
-        /// The version of the state.
-        applied: Version,
+        /// The last index of the snapshot.
+        snapshot: LogIndex,
+        /// The last index of the state.
+        applied: LogIndex,
     },
     /// The snapshot could not be stored. The state is unchanged.
     #[error("cannot store the snapshot: {0}")]

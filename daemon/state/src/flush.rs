@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 
 use crate::Shared;
 use crate::error::ApplyError;
@@ -14,10 +14,10 @@ use crate::store::Store;
 const SLACK_BYTES: u64 = 512 << 10;
 
 impl Shared {
-    /// Moves the entries up to a version into the database. Returns `false` if there is no space for them.
-    pub(crate) fn move_upto(&self, upto: Version) -> Result<bool, ApplyError> {
+    /// Moves the entries up to an index into the database. Returns `false` if there is no space for them.
+    pub(crate) fn move_upto(&self, upto: LogIndex) -> Result<bool, ApplyError> {
         let store = self.store();
-        let Some(bytes) = store.buffered_bytes().filter(|_| store.stored().version < upto) else {
+        let Some(bytes) = store.buffered_bytes().filter(|_| store.stored().index < upto) else {
             return Ok(true);
         };
         let is_moved = self.space.permits_writes(bytes as u64 + store.checkpoint_space())

@@ -1,4 +1,4 @@
-//! The applied state of a replica: every committed entry up to some version, and nothing else
+//! The applied state of a replica: every committed entry up to some index, and nothing else
 //! (docs/design/storage.md).
 //!
 //! The state is in a [database](kvd_storage_engine), so that the data may exceed memory. Only the latest entries are gathered in
@@ -14,7 +14,7 @@
 //!     past           user's key, version that replaced it → the same, while history is on
 //!     changes        version, index of the effect → user's key, while history is on
 //!     attached       lease, user's key
-//!     meta           configuration, settings, leases, users, results of requests
+//!     meta           configuration, settings, version, leases, users, results of requests
 //! <dir>/reserve*     space and inodes that are released on a full disk
 //! <dir>/state-<n>.damaged   exists if damage was found in the database, which must then be replaced
 //! ```
@@ -30,13 +30,13 @@ mod disk_space;
 mod error;
 mod flush;
 mod format;
-mod last_change;
 mod leases;
 mod ledger;
 mod load;
 mod lookup;
 mod maintenance;
 mod options;
+mod position;
 mod recent;
 mod reclaim;
 mod reserve;
@@ -63,7 +63,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_protocol::{EntryId, LeaseId, LogIndex, RequestId, Version};
 use quorumkv_replica::requests::RequestStatus;
 
 pub use quorumkv_replica::Record;
@@ -75,6 +75,7 @@ pub use error::{
 };
 pub use lookup::{CachedBytes, Pin};
 pub use options::{FILE_BYTES, Options, max_open_tables};
+pub use position::Position;
 pub use recent::Fill;
 pub use restore::{Progress, Staging};
 pub use row_cache::Need;
@@ -198,6 +199,18 @@ impl State {
         self.store().applied()
     }
 
+    /// The version after the last applied entry.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        self.position().version
+    }
+
+    /// The last applied entry and the version after it, at one moment.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        self.store().position()
+    }
+
     /// Applies consecutive entries. When this returns, readers see them. They are durable after the next
     /// [`persist`](Self::persist).
     ///
@@ -208,7 +221,7 @@ impl State {
     /// If the entries do not follow [`applied`](Self::applied) without a gap, or if a key's length is not
     /// within 1..=[`MAX_KEY_LENGTH`]. Entries are validated before they reach the log.
     pub fn apply<E: Borrow<Entry>>(&self, entries: &[E]) -> Result<(), ApplyError> {
-        if self.gather(entries) >= Fill::High && self.shared.move_upto(self.applied().version)? {
+        if self.gather(entries) >= Fill::High && self.shared.move_upto(self.applied().index)? {
             self.shared.clean()?;
         }
         Ok(())
@@ -225,7 +238,7 @@ impl State {
     }
 
     /// Keeps the entries that are applied by now apart from later ones, so that [`view_at`](Self::view_at) can show
-    /// this version while more are applied. Returns `false` if the database is too far behind for that.
+    /// this index while more are applied. Returns `false` if the database is too far behind for that.
     #[must_use]
     pub fn seal(&self) -> bool {
         let store = self.store();
@@ -244,15 +257,15 @@ impl State {
     /// # Errors
     /// As for [`apply`](Self::apply).
     pub fn move_to_database(&self) -> Result<bool, ApplyError> {
-        self.move_upto(self.applied().version)
+        self.move_upto(self.applied().index)
     }
 
-    /// Like [`move_to_database`](Self::move_to_database), for the entries up to a version. Later ones go with them,
+    /// Like [`move_to_database`](Self::move_to_database), for the entries up to an index. Later ones go with them,
     /// unless a [seal](Self::seal) is in between.
     ///
     /// # Errors
     /// As for [`apply`](Self::apply).
-    pub fn move_upto(&self, upto: Version) -> Result<bool, ApplyError> {
+    pub fn move_upto(&self, upto: LogIndex) -> Result<bool, ApplyError> {
         self.shared.move_upto(upto)?;
         self.shared.clean()
     }
@@ -328,6 +341,12 @@ impl State {
         self.store().lookup(request, since)
     }
 
+    /// The [horizon](quorumkv_replica::requests::Requests::horizon) of the results of requests.
+    #[must_use]
+    pub fn horizon(&self) -> Version {
+        self.store().horizon()
+    }
+
     /// The state after the last applied entry. It does not change as long as it is held. It keeps replaced
     /// values on the disk and in memory, so hold it briefly. This call neither writes nor waits for the disk.
     #[must_use]
@@ -341,23 +360,23 @@ impl State {
     /// # Errors
     /// See [`ReadError`].
     pub fn view(&self) -> Result<View, ReadError> {
-        match self.shared.move_upto(self.applied().version) {
+        match self.shared.move_upto(self.applied().index) {
             Ok(true) => View::open(self.store()),
             Ok(false) => Ok(self.reader()),
             Err(error) => Err(ReadError::Move(error)),
         }
     }
 
-    /// Like [`view`](Self::view), at the applied version or a [sealed](Self::seal) one. `None` if there is no space
+    /// Like [`view`](Self::view), at the applied index or a [sealed](Self::seal) one. `None` if there is no space
     /// for its entries, or if the database is beyond it.
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn view_at(&self, version: Version) -> Result<Option<View>, ReadError> {
-        if !self.shared.move_upto(version).map_err(ReadError::Move)? {
+    pub fn view_at(&self, index: LogIndex) -> Result<Option<View>, ReadError> {
+        if !self.shared.move_upto(index).map_err(ReadError::Move)? {
             return Ok(None);
         }
-        Ok(Some(View::open(self.store())?).filter(|view| view.version() == version))
+        Ok(Some(View::open(self.store())?).filter(|view| view.applied().index == index))
     }
 
     /// Makes the applied entries durable. Returns the last entry that is certainly durable: the last one that
@@ -368,14 +387,14 @@ impl State {
     /// can lose data silently.
     pub fn persist(&self) -> Result<EntryId, PersistError> {
         let applied = self.applied();
-        self.persist_upto(applied.version).map(|()| applied)
+        self.persist_upto(applied.index).map(|()| applied)
     }
 
-    /// Like [`persist`](Self::persist), for the entries up to an applied version.
+    /// Like [`persist`](Self::persist), for the entries up to an applied index.
     ///
     /// # Errors
     /// As for [`persist`](Self::persist).
-    pub fn persist_upto(&self, upto: Version) -> Result<(), PersistError> {
+    pub fn persist_upto(&self, upto: LogIndex) -> Result<(), PersistError> {
         if self.shared.move_upto(upto)? {
             self.persist_stored().map(drop)
         } else {
@@ -401,7 +420,7 @@ impl State {
     /// Moves the applied entries as if there had been space a moment ago, so that a test can fail a write.
     #[doc(hidden)]
     pub fn move_ignoring_space(&self) -> Result<(), ApplyError> {
-        self.store().move_upto(self.applied().version)
+        self.store().move_upto(self.applied().index)
     }
 
     /// Runs `test` while no move can begin, as if the disk were slow.

@@ -73,8 +73,7 @@ impl Loader {
         if mutant!(SnapshotNotCheckpointed => self.identity == EntryId::ZERO, else true) {
             self.store.database().checkpoint()?;
         }
-        self.store.continue_after(self.identity);
-        Ok(())
+        self.store.continue_after(self.identity)
     }
 
     fn commit(&mut self) -> Result<(), ApplyError> {

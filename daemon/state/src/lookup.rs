@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{Version, WriteId};
 
 use crate::row_cache::{Need, Row};
 use crate::{ReadError, Record, State};
@@ -51,7 +51,7 @@ impl State {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn checksum(&self, key: &[u8], id: EntryId) -> Result<Option<u32>, ReadError> {
+    pub fn checksum(&self, key: &[u8], id: WriteId) -> Result<Option<u32>, ReadError> {
         let (Row { record, checksum, .. }, _) = self.row(key, Need::ValueUnless(id))?;
         Ok(checksum.filter(|_| record.is_some_and(|record| record.id == id)))
     }

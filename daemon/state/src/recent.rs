@@ -13,10 +13,11 @@ use std::sync::{Arc, OnceLock};
 
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, Version};
 use quorumkv_replica::requests::{Requests, Row};
 
 use crate::batch::{Batch, Change};
+use crate::position::Position;
 
 /// The entries since the last move into the database, and those that are being moved.
 #[derive(Debug)]
@@ -60,10 +61,10 @@ impl BatchHandle {
 }
 
 impl Recent {
-    /// An empty buffer that follows this entry.
-    pub(crate) fn after(applied: EntryId, settings: ClusterSettings) -> Self {
+    /// An empty buffer that follows this position.
+    pub(crate) fn after(position: Position, settings: ClusterSettings) -> Self {
         Self {
-            open: Batch::after(applied, settings),
+            open: Batch::after(position, settings),
             handle: BatchHandle::default(),
             read_at: AtomicU64::new(0),
             sealed: VecDeque::new(),
@@ -72,15 +73,15 @@ impl Recent {
         }
     }
 
-    /// The same buffer, which follows this [last change](Batch::changed_before).
-    pub(crate) const fn with_last_change(mut self, changed: Option<Version>) -> Self {
-        self.open.changed_before = changed;
-        self
+    /// The position after the last applied entry.
+    pub(crate) const fn position(&self) -> Position {
+        self.open.end
     }
 
-    /// The last applied entry.
-    pub(crate) const fn applied(&self) -> EntryId {
-        self.open.applied
+    /// The version after the entry `stored`, which ends a batch.
+    pub(crate) fn version_at(&self, stored: EntryId) -> Version {
+        let next = self.batches().find(|batch| batch.end.applied.index > stored.index);
+        next.map_or(self.open.end, |batch| batch.before).version
     }
 
     /// The settings after the last applied entry.
@@ -118,25 +119,26 @@ impl Recent {
         let had_history = self.settings().history.is_some();
         self.open.add(entry, requests, pinned);
         if !had_history && self.settings().history.is_some() {
-            self.complete_from = entry.id.version;
+            self.complete_from = self.settings().compacted;
         }
     }
 
-    /// Continues as if entries without effects had led to this version.
-    pub(crate) fn skip_to(&mut self, version: Version) {
-        assert!(version >= self.applied().version, "version {version} is before {}", self.applied());
-        self.open.applied.version = version;
+    /// Continues as if entries without effects had led to this index.
+    pub(crate) fn skip_to(&mut self, index: LogIndex) {
+        let applied = &mut self.open.end.applied;
+        assert!(index >= applied.index, "index {index} is before {applied}");
+        applied.index = index;
     }
 
     /// The last change of the key, if the database does not have it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Change> {
-        self.batches().rev().find_map(|batch| batch.change_at(key, batch.applied.version))
+        self.batches().rev().find_map(|batch| batch.change_at(key, batch.end.version))
     }
 
     /// The batches after the entry `stored`, oldest first, for a reader at the applied version.
     pub(crate) fn share(&self, stored: EntryId) -> Vec<BatchHandle> {
-        self.read_at.store(self.applied().version.get(), Ordering::Relaxed);
-        let sealed = self.sealed.iter().filter(|(batch, _)| batch.applied.version > stored.version);
+        self.read_at.store(self.position().version.get(), Ordering::Relaxed);
+        let sealed = self.sealed.iter().filter(|(batch, _)| batch.end.applied.index > stored.index);
         let open = (!self.open.is_empty()).then(|| self.handle.clone());
         sealed.map(|(batch, _)| BatchHandle(Arc::new(Arc::clone(batch).into()))).chain(open).collect()
     }

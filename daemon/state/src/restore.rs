@@ -160,8 +160,8 @@ impl Staging {
         }
         let writer = shared.writer.lock();
         let applied = shared.store().applied();
-        if identity.version < applied.version {
-            return Err(InstallError::Behind { snapshot: identity.version, applied: applied.version });
+        if identity.index < applied.index {
+            return Err(InstallError::Behind { snapshot: identity.index, applied: applied.index });
         }
         // Only little is written here, so the reserve is enough.
         shared.space.suffices();

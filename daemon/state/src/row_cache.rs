@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kvd_storage_engine::Address;
 use quick_cache::sync::Cache;
 use quick_cache::{Lifecycle, OptionsBuilder, Weighter};
-use quorumkv_protocol::EntryId;
+use quorumkv_protocol::WriteId;
 use quorumkv_protocol::range::Projection;
 
 use crate::Record;
@@ -34,7 +34,7 @@ pub enum Need {
     /// The value too.
     Value,
     /// The value, or only its checksum if this entry wrote it.
-    ValueUnless(EntryId),
+    ValueUnless(WriteId),
 }
 
 impl From<Projection> for Need {

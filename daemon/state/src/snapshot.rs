@@ -76,7 +76,7 @@ impl SnapshotSource {
 }
 
 impl View {
-    /// Whether other replicas have the same rows at this version. The first configuration is in no entry, so a
+    /// Whether other replicas have the same rows at this index. The first configuration is in no entry, so a
     /// node that joined later and replays the log lacks it until the first change of members replaces it.
     ///
     /// # Errors
@@ -212,7 +212,7 @@ impl StoredRow {
         identity: EntryId,
     ) -> Result<Self, Malformed> {
         let (table, version) = decode_table(keyspace, &key, value.clone())?;
-        if version > identity.version {
+        if version.lowest_index() > identity.index {
             return Err(Malformed("a row from after the snapshot"));
         }
         Ok(Self { table, key, value })
@@ -258,9 +258,9 @@ fn decode_table(keyspace: Keyspace, key: &[u8], value: Bytes) -> Result<(Table, 
             let row = MetaRow::decode(key, &value)?;
             let version = match &row {
                 MetaRow::Access(row) => row.version,
-                MetaRow::Configuration(configuration) => configuration.id.version,
-                MetaRow::Horizon(horizon) => *horizon,
-                MetaRow::Result(row) => row.version,
+                MetaRow::Configuration(configuration) => configuration.id.index.as_version(),
+                MetaRow::Horizon(version) | MetaRow::Version(version) => *version,
+                MetaRow::Result(row) => row.version.max(row.index.as_version()),
                 MetaRow::Lease(_) | MetaRow::Settings(_) => Version::ZERO,
             };
             (Table::Meta(row), version)

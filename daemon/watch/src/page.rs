@@ -20,7 +20,7 @@ const EVENT_OVERHEAD: usize = 24;
 /// while they are still in the processor's cache.
 #[derive(Debug)]
 pub struct Page {
-    /// The version before the first entry, and that of the last one.
+    /// The version before the first event, and the one after the last entry.
     pub(crate) after: Version,
     pub(crate) upto: Version,
     /// The settings that the entries change to, in order.
@@ -48,13 +48,12 @@ pub(crate) struct Change<'a> {
 }
 
 impl Page {
-    /// The page of consecutive entries.
+    /// The page of consecutive entries, after which the state has the version `upto`.
     ///
     /// # Panics
-    /// If there are no entries, or if they have 4 GiB of keys and small values.
+    /// If the entries have 4 GiB of keys and small values.
     #[must_use]
-    pub fn of<E: Borrow<Entry>>(entries: &[E]) -> Self {
-        let (first, last) = entries.first().zip(entries.last()).expect("a page has entries");
+    pub fn of<E: Borrow<Entry>>(entries: &[E], upto: Version) -> Self {
         let entries = entries.iter().map(Borrow::borrow);
         let effects = entries.clone().flat_map(Entry::key_effects);
         let (count, bytes) =
@@ -62,7 +61,7 @@ impl Page {
         let (mut rope, mut rows, mut settings) =
             (Rope::with_capacity(bytes), Vec::with_capacity(count), Vec::new());
         for entry in entries {
-            let version = entry.id.version;
+            let version = entry.write_id().version;
             for effect in entry.key_effects() {
                 // Cloning the key and the value would cost more than encoding them.
                 let Event { kind, item, .. } = match effect {
@@ -79,7 +78,7 @@ impl Page {
                 }
             }
         }
-        let (after, upto) = (first.borrow().id.version.previous(), last.borrow().id.version);
+        let after = rows.first().map_or(upto, |row| row.version.previous());
         let memory = size_of::<Self>() + count * size_of::<Row>() + rope.memory();
         Self { after, upto, settings, memory, rope: rope.freeze(), rows }
     }

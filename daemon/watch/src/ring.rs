@@ -75,17 +75,10 @@ impl Ring {
     /// version, and a client may then wait for its watch to reach it.
     pub fn append(&mut self, page: Page, capacity: usize) {
         let bounds = &mut self.bounds;
-        mutant!(RingSkipsEmptyEntries => bounds.applied = page.after);
-        assert_eq!(page.after, bounds.applied, "the ring gets every entry, in order");
+        assert!(page.after >= bounds.applied, "the ring gets each version once, in order");
         bounds.applied =
-            mutant!(RingSkipsEmptyEntries => page.last_change().unwrap_or(page.after), else page.upto);
-        for &settings in &page.settings {
-            let was_on = bounds.settings.history.is_some();
-            if was_on && settings.history.is_some() && settings.compacted > bounds.settings.compacted {
-                bounds.compacted = settings.compacted;
-            }
-            bounds.settings = settings;
-        }
+            mutant!(RingSkipsEmptyEntries => page.last_change().unwrap_or(bounds.applied), else page.upto);
+        page.settings.iter().for_each(|&settings| bounds.change_settings(settings));
         if page.len() > 0 {
             self.memory += page.memory;
             self.pages.push_back(Arc::new(page));
@@ -117,7 +110,9 @@ impl Ring {
     /// A snapshot has replaced the state. Watches continue from the history, or end.
     pub fn reset(&mut self, applied: Version, settings: ClusterSettings) {
         let start = mutant!(SnapshotSkipsEvents => self.bounds.start, else applied);
-        if applied != self.bounds.applied {
+        if applied == self.bounds.applied {
+            self.bounds.change_settings(settings);
+        } else {
             *self = Self::new(applied, settings);
             self.bounds.start = start;
         }
@@ -202,6 +197,14 @@ impl Excerpt {
 }
 
 impl Bounds {
+    fn change_settings(&mut self, settings: ClusterSettings) {
+        let was_on = self.settings.history.is_some();
+        if was_on && settings.history.is_some() && settings.compacted > self.settings.compacted {
+            self.compacted = settings.compacted;
+        }
+        self.settings = settings;
+    }
+
     /// Checks that a watch can begin after a version. One that a compaction has passed is rejected even while the
     /// ring has its events, so that all nodes give the same answer.
     pub(crate) fn admit(&self, after: Version, previous: bool) -> Result<(), Rejection> {

@@ -1,5 +1,5 @@
-//! The encoding of a [`Mutation`]. A plain write has a short form, without metadata and controls, which every stored
-//! log may contain.
+//! The encoding of a [`Mutation`]. A plain write has a short form, without metadata, controls and version, which every
+//! stored log may contain.
 
 use std::borrow::Cow;
 
@@ -27,6 +27,12 @@ enum Trailer<'a> {
         #[serde(deserialize_with = "controls")]
         controls: Cow<'a, [Control]>,
     },
+    Counted {
+        version: Version,
+        outcome: Option<Outcome>,
+        #[serde(deserialize_with = "controls")]
+        controls: Cow<'a, [Control]>,
+    },
 }
 
 fn controls<'de, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Cow<'a, [Control]>, D::Error> {
@@ -45,11 +51,15 @@ struct DecodedMutation<'a> {
 impl Serialize for Mutation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (request, floor) = self.completion.map_or((NO_REQUEST, 0), |done| (done.request, done.floor));
-        let trailer = match (self.completion.map(|done| done.outcome), self.controls.as_slice()) {
-            (Some(Outcome::Applied), []) => Trailer::Applied,
-            (Some(Outcome::NotFound), []) => Trailer::NotFound,
-            (Some(Outcome::Mismatch { actual }), []) => Trailer::Mismatch { actual },
-            (outcome, controls) => Trailer::Extended { outcome, controls: Cow::Borrowed(controls) },
+        let outcome = self.completion.map(|done| done.outcome);
+        let trailer = match (self.version, outcome, self.controls.as_slice()) {
+            (None, Some(Outcome::Applied), []) => Trailer::Applied,
+            (None, Some(Outcome::NotFound), []) => Trailer::NotFound,
+            (None, Some(Outcome::Mismatch { actual }), []) => Trailer::Mismatch { actual },
+            (None, outcome, controls) => Trailer::Extended { outcome, controls: controls.into() },
+            (Some(version), outcome, controls) => {
+                Trailer::Counted { version, outcome, controls: controls.into() }
+            }
         };
         (request, floor, &self.effects, trailer).serialize(serializer)
     }
@@ -59,20 +69,20 @@ impl<'de> Deserialize<'de> for Mutation {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let DecodedMutation { request, floor, effects, trailer } =
             DecodedMutation::deserialize(deserializer)?;
-        let (outcome, controls) = match trailer {
-            Trailer::Applied => (Some(Outcome::Applied), Vec::new()),
-            Trailer::NotFound => (Some(Outcome::NotFound), Vec::new()),
-            Trailer::Mismatch { actual } => (Some(Outcome::Mismatch { actual }), Vec::new()),
-            Trailer::Extended { outcome: None, .. } if (request, floor) != (NO_REQUEST, 0) => {
-                return Err(serde::de::Error::custom("a request without an outcome"));
+        let (version, outcome, controls) = match trailer {
+            Trailer::Applied => (None, Some(Outcome::Applied), Vec::new()),
+            Trailer::NotFound => (None, Some(Outcome::NotFound), Vec::new()),
+            Trailer::Mismatch { actual } => (None, Some(Outcome::Mismatch { actual }), Vec::new()),
+            Trailer::Extended { outcome, controls } => (None, outcome, controls.into_owned()),
+            Trailer::Counted { version, outcome, controls } => {
+                (Some(version), outcome, controls.into_owned())
             }
-            Trailer::Extended { outcome, controls } => (outcome, controls.into_owned()),
         };
-        Ok(Self {
-            completion: outcome.map(|outcome| Completion { request, floor, outcome }),
-            effects,
-            controls,
-        })
+        if outcome.is_none() && (request, floor) != (NO_REQUEST, 0) {
+            return Err(serde::de::Error::custom("a request without an outcome"));
+        }
+        let completion = outcome.map(|outcome| Completion { request, floor, outcome });
+        Ok(Self { completion, effects, controls, version })
     }
 }
 

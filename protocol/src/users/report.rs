@@ -65,7 +65,8 @@ pub struct SecurityStatus {
     pub anonymous_connections: u64,
     /// When its certificate expires, in seconds since the Unix epoch.
     pub certificate_expiry: Option<u64>,
-    /// The node enforces all changes of users and roles up to this version of the log.
+    /// The node enforces each change of users and roles that was acknowledged before the request, at this version
+    /// or an earlier one.
     pub enforced: Version,
     /// Whether it knows any users or roles. etcd's API can create them while logins are off.
     pub has_users: bool,

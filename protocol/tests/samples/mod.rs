@@ -24,11 +24,12 @@ use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member
 use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, Compared, Digest, Heartbeat, HeartbeatReply, KeyAnswer, KeyProbe,
-    PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply, SnapshotChunk, SnapshotPosition,
-    Standing, Vote, VoteReply,
+    LastWrite, PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply, SnapshotChunk,
+    SnapshotPosition, Standing, Vote, VoteReply,
 };
 use quorumkv_protocol::{
-    ClientId, ClusterId, EntryId, Epoch, ErrorCode, NodeId, Request, RequestId, Response, Version,
+    ClientId, ClusterId, EntryId, Epoch, ErrorCode, LogIndex, NodeId, Request, RequestId, Response, Version,
+    WriteId,
 };
 
 const NODE: NodeId = NodeId::new(0x1122_3344_5566_7788);
@@ -40,8 +41,12 @@ pub(crate) fn epoch(counter: u64) -> Epoch {
     Epoch::new(counter, NODE)
 }
 
+fn write_id(counter: u64, version: u64) -> WriteId {
+    WriteId::new(epoch(counter), Version::new(version))
+}
+
 pub(crate) fn entry_id(counter: u64, version: u64) -> EntryId {
-    EntryId::new(epoch(counter), Version::new(version))
+    EntryId::new(epoch(counter), LogIndex::new(version))
 }
 
 fn key() -> Bytes {
@@ -160,8 +165,8 @@ fn evidence(rule: Option<Rule>) -> Evidence {
         round: 2,
         last: entry_id(7, 42),
         promise: epoch(7),
-        committed: Version::new(41),
-        touched: Some(entry_id(6, 40)),
+        committed: LogIndex::new(41),
+        touched: Some(write_id(6, 40)),
         decided: true,
     };
     let witnesses = vec![witness.clone(), Witness { touched: None, decided: false, ..witness }];
@@ -365,7 +370,7 @@ fn entries() -> Vec<Arc<Entry<Mutation>>> {
 }
 
 fn append() -> Append<Mutation> {
-    Append { epoch: epoch(7), previous: entry_id(6, 41), entries: entries(), committed: Version::new(40) }
+    Append { epoch: epoch(7), previous: entry_id(6, 41), entries: entries(), committed: LogIndex::new(40) }
 }
 
 pub(crate) fn votes() -> Vec<Vote<Mutation>> {
@@ -378,7 +383,7 @@ pub(crate) fn votes() -> Vec<Vote<Mutation>> {
 
 pub(crate) fn vote_replies() -> Vec<VoteReply> {
     let mut replies = vec![
-        VoteReply::Granted { epoch: epoch(8), last: entry_id(7, 44), committed: Version::new(43) },
+        VoteReply::Granted { epoch: epoch(8), last: entry_id(7, 44), committed: LogIndex::new(43) },
         VoteReply::Refused { epoch: epoch(8), promise: epoch(9) },
     ];
     replies.extend(append_replies().into_iter().map(VoteReply::Write));
@@ -387,8 +392,8 @@ pub(crate) fn vote_replies() -> Vec<VoteReply> {
 
 pub(crate) fn append_replies() -> Vec<AppendReply> {
     vec![
-        AppendReply::Accepted { epoch: epoch(7), durable: Version::new(44) },
-        AppendReply::Diverged { epoch: epoch(7), at: Version::new(41), hint: entry_id(5, 40) },
+        AppendReply::Accepted { epoch: epoch(7), durable: LogIndex::new(44) },
+        AppendReply::Diverged { epoch: epoch(7), at: LogIndex::new(41), hint: entry_id(5, 40) },
     ]
 }
 
@@ -398,7 +403,7 @@ fn position() -> SnapshotPosition {
 
 pub(crate) fn propagates() -> Vec<Propagate<Mutation>> {
     vec![
-        Propagate::Committed { epoch: epoch(7), committed: Version::new(44) },
+        Propagate::Committed { epoch: epoch(7), committed: LogIndex::new(44) },
         Propagate::Entries(append()),
         Propagate::Restore { epoch: epoch(7) },
         Propagate::Fetch { epoch: epoch(7), after: entry_id(6, 41), resume: None, whole: true },
@@ -423,12 +428,15 @@ pub(crate) fn propagate_replies() -> Vec<PropagateReply<Mutation>> {
 }
 
 pub(crate) fn key_answers() -> Vec<KeyAnswer> {
-    let id = entry_id(7, 42);
+    let write = LastWrite::applied(write_id(7, 42));
+    let unapplied = LastWrite { index: LogIndex::new(44), ..write };
     vec![
         KeyAnswer::Absent { deleted: None },
-        KeyAnswer::Absent { deleted: Some(id) },
-        KeyAnswer::Present { id, checksum: CHECKSUM, value: None },
-        KeyAnswer::Present { id, checksum: CHECKSUM, value: Some(value()) },
+        KeyAnswer::Absent { deleted: Some(write) },
+        KeyAnswer::Present { write, checksum: CHECKSUM, value: None },
+        KeyAnswer::Present { write, checksum: CHECKSUM, value: Some(value()) },
+        KeyAnswer::Absent { deleted: Some(unapplied) },
+        KeyAnswer::Present { write: unapplied, checksum: CHECKSUM, value: Some(value()) },
     ]
 }
 
@@ -439,26 +447,26 @@ pub(crate) fn whole_log_sample() -> ReadSample {
 fn read_sample() -> ReadSample {
     let keys = vec![
         KeyProbe { key: key(), held: None },
-        KeyProbe { key: Bytes::new(), held: Some(entry_id(6, 40)) },
+        KeyProbe { key: Bytes::new(), held: Some(write_id(6, 40)) },
     ];
     ReadSample { configuration: entry_id(6, 20), pass: Some(entry_id(7, 42)), keys }
 }
 
 pub(crate) fn read_sample_reply() -> ReadSampleReply {
-    let standing = Standing { last: entry_id(7, 44), promise: epoch(7), committed: Version::new(43) };
-    ReadSampleReply { configuration: entry_id(6, 20), standing, keys: key_answers() }
+    let standing = Standing { last: entry_id(7, 44), promise: epoch(7), committed: LogIndex::new(43) };
+    ReadSampleReply { configuration: entry_id(6, 20), standing, keys: key_answers()[..4].to_vec() }
 }
 
 pub(crate) fn peer_messages() -> Vec<PeerMessage<Mutation>> {
     let heartbeat =
-        Heartbeat { epoch: epoch(7), committed: Version::new(43), last: Version::new(44), compare: None };
-    let compare = Compare { round: 9, version: Version::new(44), begin: key(), bytes: 4 << 20 };
+        Heartbeat { epoch: epoch(7), committed: LogIndex::new(43), last: LogIndex::new(44), compare: None };
+    let compare = Compare { round: 9, index: LogIndex::new(44), begin: key(), bytes: 4 << 20 };
     let compared = Compared { round: 9, digest: DIGEST };
     let reply = HeartbeatReply {
         epoch: epoch(7),
         promise: epoch(7),
         durable: entry_id(7, 44),
-        applied: Version::new(43),
+        applied: LogIndex::new(43),
         restoring: false,
         disk_full: false,
         damaged: false,

@@ -46,7 +46,8 @@ pub(crate) fn extended() -> Vec<(&'static str, Mutation)> {
         ("transaction", of(deletes.clone(), EXECUTED)),
         ("rejection", of(Vec::new(), REJECTED)),
         ("controls", Mutation { controls: controls(), ..of(Vec::new(), Outcome::Applied) }),
-        ("expiry", Mutation { completion: None, effects: deletes.into(), controls: removal }),
+        ("expiry", Mutation { effects: deletes.into(), controls: removal, ..Mutation::default() }),
         ("users and roles", Mutation { controls: access_controls(), ..of(Vec::new(), EXECUTED) }),
+        ("version", Mutation { version: Some(Version::new(41)), ..of(vec![tracked_put()], EXECUTED) }),
     ]
 }

@@ -1,6 +1,6 @@
 //! The actions of the model.
 
-use crate::log::{Epoch, Version};
+use crate::log::{Epoch, Index};
 
 /// A transition of the model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,26 +34,26 @@ pub enum Action {
         /// The leader.
         node: usize,
     },
-    /// A replica gets the entry at `version` that the leader of `epoch` sent.
+    /// A replica gets the entry at `index` that the leader of `epoch` sent.
     Append {
         /// The node that gets it.
         node: usize,
         /// From whose log.
         epoch: Epoch,
         /// Which entry.
-        version: Version,
+        index: Index,
     },
     /// A replica's log and promise become durable; its votes go out.
     Sync {
         /// Whose.
         node: usize,
     },
-    /// A leader has enough votes for all up to `version`: that is committed and acknowledged.
+    /// A leader has enough votes for all up to `index`: that is committed and acknowledged.
     Commit {
         /// The leader.
         node: usize,
         /// Up to where.
-        version: Version,
+        index: Index,
     },
     /// A replica learns the commit position of the leader of `epoch`.
     Learn {

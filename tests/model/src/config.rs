@@ -56,10 +56,10 @@ pub enum Reads {
 /// Wrong rules. The model must find a counterexample to each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Bug {
-    /// Read rule (a): the entries of all responses are compared by version and value, without the epochs of
+    /// Read rule (a): the entries of all responses are compared by index and value, without the epochs of
     /// the logs.
     ReadIgnoresEpochs,
-    /// Read rule (c): the highest version among the values that are present is the candidate.
+    /// Read rule (c): the highest index among the values that are present is the candidate.
     ReadPrefersPresent,
     /// Read rule (d): logs that are not settled count.
     ReadCountsUnsettled,
@@ -67,6 +67,8 @@ pub enum Bug {
     ReadCountsOtherEpochs,
     /// The longest log decides, whatever its epoch.
     ReadLongestDecides,
+    /// The version of an entry that is not applied is compared with the indexes of the logs.
+    ReadComparesVersion,
     /// Responses include entries that are not durable.
     ReadShowsUnsynced,
     /// The promise is given before it is durable.

@@ -3,7 +3,7 @@
 use crate::action::Action;
 use crate::config::{Bug, Config};
 use crate::events::{Event, Events};
-use crate::log::{Entry, Version};
+use crate::log::{Entry, Index};
 use crate::properties::{self, Violation};
 use crate::state::State;
 
@@ -14,16 +14,16 @@ pub(crate) fn actions(config: &Config, state: &State, node: usize, actions: &mut
     if is_established && state.written < config.writes {
         actions.push(Action::Write { node });
     }
-    for version in replica.committed + 1..=replica.log.last() {
-        let is_own = replica.log.epoch_at(version) == replica.promise || config.has(Bug::CommitOldEpoch);
-        if is_own && votes(config, state, node, version) >= config.write_quorum {
-            actions.push(Action::Commit { node, version });
+    for index in replica.committed + 1..=replica.log.last() {
+        let is_own = replica.log.epoch_at(index) == replica.promise || config.has(Bug::CommitOldEpoch);
+        if is_own && votes(config, state, node, index) >= config.write_quorum {
+            actions.push(Action::Commit { node, index });
         }
     }
 }
 
-/// Replicas that hold the leader's log durably up to `version`, as far as it can know. Its own is not needed.
-fn votes(config: &Config, state: &State, node: usize, version: Version) -> usize {
+/// Replicas that hold the leader's log durably up to `index`, as far as it can know. Its own is not needed.
+fn votes(config: &Config, state: &State, node: usize, index: Index) -> usize {
     let replica = &state.replicas[node];
     let slot = usize::from(replica.promise - 1);
     let own = if config.has(Bug::LeaderCountsUnsynced) {
@@ -31,8 +31,8 @@ fn votes(config: &Config, state: &State, node: usize, version: Version) -> usize
     } else {
         replica.durable.common(replica.log)
     };
-    let others = state.replicas[..config.nodes].iter().filter(|peer| peer.votes[slot] >= version);
-    others.count() + usize::from(own >= version)
+    let others = state.replicas[..config.nodes].iter().filter(|peer| peer.votes[slot] >= index);
+    others.count() + usize::from(own >= index)
 }
 
 pub(crate) fn write(state: &mut State, node: usize) {
@@ -46,14 +46,14 @@ pub(crate) fn write(state: &mut State, node: usize) {
 pub(crate) fn commit(
     state: &mut State,
     node: usize,
-    version: Version,
+    index: Index,
     events: &mut Events,
 ) -> Result<(), Violation> {
     let replica = &mut state.replicas[node];
     let (log, epoch, before) = (replica.log, replica.promise, replica.committed);
-    let establishes = log.epoch_at(version) == epoch && log.epoch_at(before) != epoch;
-    replica.committed = version;
-    state.epoch_mut(epoch).committed = version;
+    let establishes = log.epoch_at(index) == epoch && log.epoch_at(before) != epoch;
+    replica.committed = index;
+    state.epoch_mut(epoch).committed = index;
     if establishes {
         events.record(if state.acknowledged.last() > 0 {
             Event::EstablishedAgain
@@ -61,8 +61,8 @@ pub(crate) fn commit(
             Event::Established
         });
     }
-    if (before + 1..=version).any(|version| log.entry(version).write > 0) {
+    if (before + 1..=index).any(|index| log.entry(index).write > 0) {
         events.record(Event::WriteCommitted);
     }
-    properties::committed(state, log, version, establishes)
+    properties::committed(state, log, index, establishes)
 }

@@ -6,7 +6,7 @@ use std::fmt;
 pub type Epoch = u8;
 
 /// Position in a log, from 1; 0 before the first.
-pub type Version = u8;
+pub type Index = u8;
 
 /// Maximum number of entries of a log.
 pub const MAX_ENTRIES: usize = 6;
@@ -40,21 +40,21 @@ impl Log {
         self.0
     }
 
-    /// Version of the last entry.
+    /// Index of the last entry.
     #[expect(clippy::cast_possible_truncation, reason = "there are six entries at most")]
-    pub const fn last(self) -> Version {
-        (u32::BITS - self.0.leading_zeros()).div_ceil(BITS) as Version
+    pub const fn last(self) -> Index {
+        (u32::BITS - self.0.leading_zeros()).div_ceil(BITS) as Index
     }
 
-    /// The entry at a version that the log has.
-    pub const fn entry(self, version: Version) -> Entry {
-        let [code, ..] = (self.0 >> (BITS * (version as u32 - 1))).to_le_bytes();
+    /// The entry at an index that the log has.
+    pub const fn entry(self, index: Index) -> Entry {
+        let [code, ..] = (self.0 >> (BITS * (index as u32 - 1))).to_le_bytes();
         Entry { epoch: (code >> 2) & 7, write: code & 3 }
     }
 
-    /// Epoch of the entry at a version; 0 before the first.
-    pub const fn epoch_at(self, version: Version) -> Epoch {
-        if version == 0 { 0 } else { self.entry(version).epoch }
+    /// Epoch of the entry at an index; 0 before the first.
+    pub const fn epoch_at(self, index: Index) -> Epoch {
+        if index == 0 { 0 } else { self.entry(index).epoch }
     }
 
     /// Epoch of the last entry: the accepted epoch of the node that holds this log.
@@ -63,7 +63,7 @@ impl Log {
     }
 
     /// The id of the last entry, by which logs are compared.
-    pub const fn last_id(self) -> (Epoch, Version) {
+    pub const fn last_id(self) -> (Epoch, Index) {
         (self.last_epoch(), self.last())
     }
 
@@ -74,24 +74,24 @@ impl Log {
         Self(self.0 | code << (BITS * self.last() as u32))
     }
 
-    /// The entries up to `version`, or all if there are fewer.
+    /// The entries up to `index`, or all if there are fewer.
     #[must_use]
-    pub const fn upto(self, version: Version) -> Self {
-        Self(self.0 & ((1 << (BITS * version as u32)) - 1))
+    pub const fn upto(self, index: Index) -> Self {
+        Self(self.0 & ((1 << (BITS * index as u32)) - 1))
     }
 
     /// The entries of earlier epochs.
     #[must_use]
     pub fn before(self, epoch: Epoch) -> Self {
-        let earlier = (1..=self.last()).rev().find(|&version| self.entry(version).epoch < epoch);
+        let earlier = (1..=self.last()).rev().find(|&index| self.entry(index).epoch < epoch);
         self.upto(earlier.unwrap_or(0))
     }
 
-    /// Up to which version two logs are equal.
+    /// Up to which index two logs are equal.
     #[expect(clippy::cast_possible_truncation, reason = "there are six entries at most")]
-    pub fn common(self, other: Self) -> Version {
+    pub fn common(self, other: Self) -> Index {
         let shorter = self.last().min(other.last());
-        shorter.min(((self.0 ^ other.0).trailing_zeros() / BITS) as Version)
+        shorter.min(((self.0 ^ other.0).trailing_zeros() / BITS) as Index)
     }
 
     /// Whether this log begins with all of the other.
@@ -104,14 +104,19 @@ impl Log {
         self.holds(other) || other.holds(self)
     }
 
-    /// Version of the first entry of an epoch; 0 if there is none.
-    pub fn opening(self, epoch: Epoch) -> Version {
-        (1..=self.last()).find(|&version| self.entry(version).epoch == epoch).unwrap_or(0)
+    /// Index of the first entry of an epoch; 0 if there is none.
+    pub fn opening(self, epoch: Epoch) -> Index {
+        (1..=self.last()).find(|&index| self.entry(index).epoch == epoch).unwrap_or(0)
     }
 
-    /// Version of the last entry that touched the key; 0 if none did.
-    pub fn touched(self) -> Version {
-        (1..=self.last()).rev().find(|&version| self.entry(version).write > 0).unwrap_or(0)
+    /// The version that clients know the state after this log by: 1, and one more for each write.
+    pub fn version(self) -> u8 {
+        (1..=self.last()).map(|index| u8::from(self.entry(index).write > 0)).sum::<u8>() + 1
+    }
+
+    /// Index of the last entry that touched the key; 0 if none did.
+    pub fn touched(self) -> Index {
+        (1..=self.last()).rev().find(|&index| self.entry(index).write > 0).unwrap_or(0)
     }
 }
 
@@ -119,9 +124,9 @@ impl Log {
 impl fmt::Debug for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
-        for version in 1..=self.last() {
-            let Entry { epoch, write } = self.entry(version);
-            let gap = if version > 1 { " " } else { "" };
+        for index in 1..=self.last() {
+            let Entry { epoch, write } = self.entry(index);
+            let gap = if index > 1 { " " } else { "" };
             write!(f, "{gap}{epoch}")?;
             if write > 0 {
                 write!(f, "{}", char::from(b'a' + write - 1))?;

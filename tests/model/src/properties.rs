@@ -3,13 +3,13 @@
 use std::fmt;
 
 use crate::config::Config;
-use crate::log::{Log, Version};
+use crate::log::{Index, Log};
 use crate::state::{Role, State};
 
 /// A violated property.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Violation {
-    /// Two replicas commit different entries at one version.
+    /// Two replicas commit different entries at one index.
     CommitsDiffer,
     /// The log of an established leader is missing an acknowledged entry.
     AcknowledgedLost,
@@ -44,7 +44,7 @@ impl Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::CommitsDiffer => "two entries are committed at one version",
+            Self::CommitsDiffer => "two entries are committed at one index",
             Self::AcknowledgedLost => "an established leader lacks an acknowledged entry",
             Self::StaleRead => "a read went back",
             Self::ReadLost => "what a read returned was replaced",
@@ -56,16 +56,16 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A leader commits its log up to `version`. `establishes`: its epoch is established by that, which may
+/// A leader commits its log up to `index`. `establishes`: its epoch is established by that, which may
 /// become known as late as when a later epoch has been established. Then its log ends before what that has
 /// committed.
 pub(crate) fn committed(
     state: &mut State,
     log: Log,
-    version: Version,
+    index: Index,
     establishes: bool,
 ) -> Result<(), Violation> {
-    let prefix = log.upto(version);
+    let prefix = log.upto(index);
     if !prefix.agrees_with(state.acknowledged) {
         return Err(if establishes { Violation::AcknowledgedLost } else { Violation::CommitsDiffer });
     }
@@ -77,7 +77,7 @@ pub(crate) fn committed(
     if !prefix.agrees_with(state.seen) || lacks(state.seen) {
         return Err(Violation::ReadLost);
     }
-    if version > state.acknowledged.last() {
+    if index > state.acknowledged.last() {
         state.acknowledged = prefix;
     }
     Ok(())
@@ -134,8 +134,8 @@ pub fn check(config: &Config, state: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Whether two logs have an entry with one id in common after the version where they first differ.
+/// Whether two logs have an entry with one id in common after the index where they first differ.
 fn differ_before_shared(one: Log, other: Log) -> bool {
     (one.common(other) + 1..=one.last().min(other.last()))
-        .any(|version| one.epoch_at(version) == other.epoch_at(version))
+        .any(|index| one.epoch_at(index) == other.epoch_at(index))
 }

@@ -7,7 +7,7 @@
 
 use crate::config::{Bug, Config, Reads};
 use crate::events::{Event, Events};
-use crate::log::{Epoch, Log, Version};
+use crate::log::{Epoch, Index, Log};
 use crate::properties::{self, Violation};
 use crate::state::{Answer, ReadCandidate, Replica, State};
 
@@ -99,31 +99,35 @@ fn candidate(config: &Config, answers: &[Answer]) -> ReadCandidate {
     ReadCandidate { epoch: log.last_epoch(), log: log.upto(log.touched()) }
 }
 
-/// Version of the value that a log gives the key; 0 if it has none.
-fn present(log: Log) -> Version {
+/// Index of the value that a log gives the key; 0 if it has none.
+fn present(log: Log) -> Index {
     match log.touched() {
         0 => 0,
-        version if log.entry(version).write == DELETE => 0,
-        version => version,
+        index if log.entry(index).write == DELETE => 0,
+        index => index,
     }
 }
 
 /// By which rule the candidate may be returned, if by any.
 fn verdict(config: &Config, candidate: ReadCandidate, answers: &[Answer]) -> Option<Event> {
-    let version = candidate.log.last();
+    // A row of the state has only its version, which is at most its index. That proves no more than the index does
+    // for an entry that its voter knows to be committed, and too much for any other.
+    let is_applied = answers.iter().any(|answer| answer.log.upto(answer.committed).holds(candidate.log));
+    let by_version = config.has(Bug::ReadComparesVersion) || (is_applied && config.is_right());
+    let index = candidate.log.last().min(if by_version { candidate.log.version() } else { Index::MAX });
     if config.has(Bug::ReadIgnoresEpochs) {
         let value = |log: Log| (log.touched(), (log.touched() > 0).then(|| log.entry(log.touched()).write));
         let agree = answers.iter().all(|answer| value(answer.log) == value(candidate.log));
         return agree.then_some(Event::ReadChosen);
     }
     let is_from = |answer: &&Answer, epoch: Epoch| answer.log.last_epoch() == epoch;
-    if answers.iter().any(|answer| is_from(&answer, candidate.epoch) && version <= answer.committed) {
+    if answers.iter().any(|answer| is_from(&answer, candidate.epoch) && index <= answer.committed) {
         return Some(Event::ReadKnownCommitted);
     }
     let is_vote = |answer: &&Answer| {
         (is_from(answer, candidate.epoch) || config.has(Bug::ReadCountsOtherEpochs))
             && (answer.settled || config.has(Bug::ReadCountsUnsettled))
-            && answer.log.last() >= version
+            && answer.log.last() >= index
     };
     (answers.iter().filter(is_vote).count() >= config.read_quorum).then_some(Event::ReadChosen)
 }

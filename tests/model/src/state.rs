@@ -5,7 +5,7 @@
 //! announced commit position, and how far each replica has voted for it.
 
 use crate::config::{Config, MAX_EPOCHS, MAX_NODES, Start};
-use crate::log::{Entry, Epoch, Log, Version};
+use crate::log::{Entry, Epoch, Index, Log};
 
 /// A replica's role in the epoch that it promised.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -25,7 +25,7 @@ pub struct Answer {
     /// The durable part of its log.
     pub log: Log,
     /// Up to where it knew its log to be committed.
-    pub committed: Version,
+    pub committed: Index,
     /// Whether its promise equalled its accepted epoch.
     pub settled: bool,
 }
@@ -42,11 +42,11 @@ pub struct Replica {
     /// The promise that survives a crash.
     pub durable_promise: Epoch,
     /// Up to where it knows its log to be committed.
-    pub committed: Version,
+    pub committed: Index,
     /// Its role in the epoch in `promise`.
     pub role: Role,
     /// How far it has voted for the log of each epoch.
-    pub votes: [Version; MAX_EPOCHS],
+    pub votes: [Index; MAX_EPOCHS],
     /// A bit for each epoch that is collecting promises: whether its promise has reached the candidate.
     pub granted: u8,
     /// Its response to the read in progress.
@@ -76,7 +76,7 @@ pub struct EpochState {
     pub log: Log,
     /// The highest commit position that its leader has announced; before it is opened, the highest among the
     /// promises.
-    pub committed: Version,
+    pub committed: Index,
 }
 
 /// The entry that a read will return if it turns out to be committed.
@@ -102,8 +102,8 @@ pub struct State {
     pub seen: Log,
     /// The candidate of a read that has met a conflict.
     pub candidate: Option<ReadCandidate>,
-    /// The read in progress must not return anything older than this version.
-    pub floor: Version,
+    /// The read in progress must not return anything older than this index.
+    pub floor: Index,
     /// The number of allocated epochs.
     pub begun: Epoch,
     /// Writes that clients have sent.

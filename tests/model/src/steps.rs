@@ -4,7 +4,7 @@ use crate::action::Action;
 use crate::config::{Bug, Config};
 use crate::events::{Event, Events};
 use crate::leading;
-use crate::log::{Epoch, Version};
+use crate::log::{Epoch, Index};
 use crate::properties::Violation;
 use crate::reads;
 use crate::state::{Phase, Replica, Role, State};
@@ -70,11 +70,11 @@ impl Model {
             Action::Adopt { node } => takeover::adopt(&mut next, node, events),
             Action::Open { node } => takeover::open(&mut next, node)?,
             Action::Write { node } => leading::write(&mut next, node),
-            Action::Append { node, epoch, version } => {
-                self.append(&mut next, node, epoch, version, events);
+            Action::Append { node, epoch, index } => {
+                self.append(&mut next, node, epoch, index, events);
             }
             Action::Sync { node } => self.sync(&mut next, node),
-            Action::Commit { node, version } => leading::commit(&mut next, node, version, events)?,
+            Action::Commit { node, index } => leading::commit(&mut next, node, index, events)?,
             Action::Learn { node, epoch } => self.learn(&mut next, node, epoch),
             Action::Crash { node, torn } => crash(&mut next, node, torn, events),
             Action::Answer { node } => reads::answer(&self.config, &mut next, node, events)?,
@@ -122,7 +122,7 @@ impl Model {
         }
     }
 
-    /// The entries that a replica takes from a leader: the next after the version up to which their logs are
+    /// The entries that a replica takes from a leader: the next after the index up to which their logs are
     /// equal. Several at once are the same as in sequence.
     fn appends(&self, state: &State, node: usize, epoch: Epoch, actions: &mut Vec<Action>) {
         let (replica, sent) = (&state.replicas[node], state.epoch(epoch).log);
@@ -132,18 +132,18 @@ impl Model {
             replica.log.common(sent) + 1
         };
         let last = if self.config.has(Bug::NoPreviousCheck) { replica.log.last() + 1 } else { next };
-        for version in next..=last.min(sent.last()) {
-            actions.push(Action::Append { node, epoch, version });
+        for index in next..=last.min(sent.last()) {
+            actions.push(Action::Append { node, epoch, index });
         }
     }
 
-    fn append(&self, state: &mut State, node: usize, epoch: Epoch, version: Version, events: &mut Events) {
-        let entry = state.epoch(epoch).log.entry(version);
+    fn append(&self, state: &mut State, node: usize, epoch: Epoch, index: Index, events: &mut Events) {
+        let entry = state.epoch(epoch).log.entry(index);
         let replica = &mut state.replicas[node];
-        if replica.log.last() >= version {
+        if replica.log.last() >= index {
             events.record(Event::Truncated);
         }
-        replica.log = replica.log.upto(version - 1).with(entry);
+        replica.log = replica.log.upto(index - 1).with(entry);
         follow(replica, epoch, events);
         if self.config.has(Bug::VoteBeforeSync) {
             self.vote(state, node);
@@ -189,7 +189,7 @@ impl Model {
     }
 
     /// The commit position that a replica can derive from the leader of `epoch`.
-    fn learned(&self, state: &State, node: usize, epoch: Epoch) -> Version {
+    fn learned(&self, state: &State, node: usize, epoch: Epoch) -> Index {
         let (log, opened) = (state.replicas[node].log, state.epoch(epoch));
         let equal = if self.config.has(Bug::CommitUnmatched) { log.last() } else { log.common(opened.log) };
         opened.committed.min(equal)
@@ -227,7 +227,7 @@ fn crashes(state: &State, node: usize, actions: &mut Vec<Action>) {
 }
 
 /// The end of the durable log if the next record drops entries, and no other record is written.
-fn torn(state: &State, replica: &Replica) -> Version {
+fn torn(state: &State, replica: &Replica) -> Index {
     if replica.role == Role::Candidate {
         replica.durable.common(state.epoch(replica.promise).log)
     } else {

@@ -62,6 +62,7 @@ mod reads {
         /// Not found by the simulator in 30,000 runs.
         settled_logs_of_other_epochs: ReadCountsOtherEpochs in FIGURE_8,
         the_longest_log_decides: ReadLongestDecides in Config { crashes: false, ..Config::new(3, 4, 1) },
+        a_version_in_the_place_of_an_index: ReadComparesVersion in Config { start: Start::Established, crashes: false, ..Config::new(3, 2, 1) },
         entries_that_are_not_durable: ReadShowsUnsynced in Config::new(3, 2, 1),
     }
 

@@ -13,7 +13,7 @@ use quorumkv_driver::{Driver, Host, Payload, ReplicaInput, StateMachine};
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Change;
 use quorumkv_protocol::peer::{PeerEnvelope, SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 use quorumkv_replica::{Input, LogRecord, Notice, Outgoing, PersistId, Task, Timestamp};
 
 use crate::model::disk::Disk;
@@ -41,19 +41,19 @@ pub(crate) enum Work<S: StateMachine> {
 
 /// Checks an entry that a server has committed against those that any server has. Returns whether it is new.
 pub(crate) fn record_committed<P: PartialEq>(
-    entries: &mut BTreeMap<Version, Arc<Entry<P>>>,
+    entries: &mut BTreeMap<LogIndex, Arc<Entry<P>>>,
     id: NodeId,
     entry: &Arc<Entry<P>>,
 ) -> bool {
-    let version = entry.id.version;
-    if let Some(before) = entries.get(&version) {
-        assert!(before.id == entry.id && before.body == entry.body, "{id} has committed another {version:?}");
+    let index = entry.id.index;
+    if let Some(before) = entries.get(&index) {
+        assert!(before.id == entry.id && before.body == entry.body, "{id} has committed another {index:?}");
         return false;
     }
     if let Some((last, _)) = entries.last_key_value() {
-        assert!(version == last.next(), "{id} has committed {version:?} after {last:?}");
+        assert!(index == last.next(), "{id} has committed {index:?} after {last:?}");
     }
-    entries.insert(version, Arc::clone(entry));
+    entries.insert(index, Arc::clone(entry));
     true
 }
 
@@ -230,7 +230,7 @@ pub(crate) trait Cluster: Sized {
         }
         storage.saved.rotate_left(1);
         storage.saved[1] = snapshot;
-        if base.version > Version::ZERO && storage.disk.trim(base) {
+        if base.index > LogIndex::ZERO && storage.disk.trim(base) {
             self.tell_replica(id, Input::Trimmed(base));
         }
     }

@@ -19,5 +19,5 @@ mod requests;
 mod simulation;
 
 pub use failure::Failure;
-pub use kvd::{Reduction, Shrunk, Summary, WITH_USERS, nodes, run, shrink};
+pub use kvd::{Reduction, Shrunk, Summary, WITH_GAPS, WITH_USERS, nodes, run, shrink};
 pub use simulation::{Simulation, Total, Trace};

@@ -108,7 +108,7 @@ impl<'a> From<&'a Members> for MembersJson<'a> {
             cluster: members.cluster.to_string(),
             leader: members.leader.to_string(),
             epoch: members.epoch.to_string(),
-            version: members.configuration.version.to_string(),
+            version: members.configuration.index.to_string(),
             committed: members.committed,
             quorum: quorum(members.members.iter().filter(|known| known.votes).count()),
             members: members.members.iter().map(member).collect(),

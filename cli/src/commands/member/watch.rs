@@ -98,7 +98,7 @@ impl ProgressDisplay {
         let style = ProgressStyle::with_template(template).expect("the template is well formed");
         let state = match known {
             MemberStatus { live: false, .. } => "unreachable".to_owned(),
-            MemberStatus { behind, .. } => format!("{behind} versions behind"),
+            MemberStatus { behind, .. } => format!("{behind} entries behind"),
         };
         self.bar.set_style(style);
         self.bar.set_length(length);

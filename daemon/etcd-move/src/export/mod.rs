@@ -140,9 +140,9 @@ mod tests {
                 mark.map(|mark| ClusterSettings { protocol: 4, history, compacted: Version::new(mark) });
             let effects = [Effect::put(key.into(), vec![7; 2000].into())].into();
             let controls = Vec::from_iter(settings.map(Control::Settings));
-            let body = Body::Write(Mutation { effects, controls, completion: None }).into();
+            let body = Body::Write(Mutation { effects, controls, ..Mutation::default() }).into();
             state
-                .apply(&[Entry { id: EntryId::new(Epoch::ZERO, state.applied().version.next()), body }])
+                .apply(&[Entry { id: EntryId::new(Epoch::ZERO, state.applied().index.next()), body }])
                 .unwrap();
             let buffered = exported(&state, directory.path());
             state.persist().unwrap();

@@ -67,7 +67,7 @@ impl<'a> Mirror<'a> {
 
     /// The revision of etcd that the state is equal to.
     pub(super) fn revision(&self) -> Version {
-        self.state.applied().version
+        self.state.applied().index.as_version()
     }
 
     /// Applies every change that etcd has acknowledged before this call.
@@ -127,8 +127,8 @@ impl<'a> Mirror<'a> {
             .into_iter()
             .map(|change| effect(change, revision, &mut self.sizes))
             .collect::<Result<_, _>>()?;
-        let body = Body::Write(Mutation { effects, controls: vec![ANY_LEASE], completion: None });
-        let entry = Entry { id: EntryId::new(EPOCH, revision), body: body.into() };
+        let body = Body::Write(Mutation { effects, controls: vec![ANY_LEASE], ..Mutation::default() });
+        let entry = Entry { id: EntryId::new(EPOCH, revision.lowest_index()), body: body.into() };
         self.state.apply(&[entry]).map_err(MoveError::make)
     }
 

@@ -10,7 +10,9 @@ use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::mutation::{Body, Entry, Outcome};
 use quorumkv_protocol::transaction::{Step, Transaction};
-use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, EntryId, Epoch, LeaseId, Limit, LogIndex, NodeId, Rejection, RequestId, Version,
+};
 use quorumkv_replica::{
     AuthorizationError, LeaderTurn, LeaseRequest, Log, Machine, Proposal, Recovered, Reply, Settings,
     Timestamp, Token,
@@ -44,7 +46,7 @@ impl Leader {
     fn execute_as(&mut self, actor: Actor, command: Command) -> Result<Outcome, Denial> {
         assert_eq!(command.validate(), Ok(()));
         let id = EntryId::new(Epoch::new(1, NodeId::new(1)), self.log.last().next());
-        let request = RequestId { client: ClientId::new(1), sequence: id.version.get() };
+        let request = RequestId { client: ClientId::new(1), sequence: id.index.get() };
         let request = CommandRequest { request, floor: 0, since: Version::ZERO, command };
         let proposal = Proposal { request, actor };
         if let Err(AuthorizationError::Denied(denial)) = self.machine.authorize(&proposal, &self.log) {
@@ -119,7 +121,8 @@ impl Leader {
 
     fn table(&self) -> AccessTable {
         let mut table = AccessTable::default();
-        let entries = (1..=self.log.last().get()).filter_map(|version| self.log.entry(Version::new(version)));
+        let entries =
+            (1..=self.log.last().get()).filter_map(|version| self.log.entry(LogIndex::new(version)));
         entries.flat_map(|entry| entry.access_changes()).for_each(|change| table.apply(change));
         table
     }

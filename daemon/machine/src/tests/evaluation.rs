@@ -9,7 +9,9 @@ use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::mutation::{Body, Effect, Entry, MAX_EFFECTS, Mutation, Outcome};
 use quorumkv_protocol::range::{KeyValue, RangeOptions, Span};
 use quorumkv_protocol::transaction::{Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction};
-use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, Limit, NodeId, Rejection, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, EntryId, Epoch, LeaseId, Limit, LogIndex, NodeId, Rejection, RequestId, Version,
+};
 use quorumkv_replica::{Log, Machine, Recovered, Settings, Timestamp};
 
 use super::{State, item};
@@ -32,7 +34,7 @@ impl Leader {
     fn execute(&mut self, command: Command) -> (Outcome, Vec<Effect>) {
         assert_eq!(command.validate(), Ok(()));
         let id = EntryId::new(Epoch::new(1, NodeId::new(1)), self.log.last().next());
-        let request = RequestId { client: ClientId::new(1), sequence: id.version.get() };
+        let request = RequestId { client: ClientId::new(1), sequence: id.index.get() };
         let request = CommandRequest { request, floor: 0, since: Version::ZERO, command };
         let mutation: Mutation =
             (self.machine.evaluate(request.into(), &self.log, Timestamp::ZERO, &Settings::default()))
@@ -251,12 +253,13 @@ fn history_is_complete_only_if_no_key_is_known_to_have_changed() {
         leader.execute(Command::SetHistory(Some(Retention::default())));
         leader.transact([require(0)]).0 == executed(0, 0)
     };
-    let [mut idle, mut emptied, mut restarted] = [(); 3].map(|()| Leader::new(state(&[])));
+    let [mut idle, mut emptied, mut restarted] =
+        [0, 0, 2].map(|changes| Leader::new(State { changes, ..state(&[]) }));
     idle.execute(Command::Grant { lease: LEASE, ttl_ms: 1000 });
     emptied.transact([put("a")]);
     emptied.transact([delete("a", "b")]);
     restarted.execute(Command::Grant { lease: LEASE, ttl_ms: 1000 });
-    restarted.machine.reset(Version::new(1));
+    restarted.machine.reset(LogIndex::new(1));
     assert_eq!([idle, emptied, restarted].map(is_complete), [true, false, false]);
 }
 

@@ -17,7 +17,7 @@ use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::KeyMeta;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_protocol::{Epoch, LeaseId, RequestId, Version, WriteId};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, Unreadable};
 
@@ -32,6 +32,8 @@ struct State {
     /// The lease whose index of keys is damaged.
     unreadable: Option<LeaseId>,
     history_end: u64,
+    /// The number of changes that it has applied.
+    changes: u64,
 }
 
 fn item(key: impl Into<Bytes>, value: impl Into<Bytes>) -> KeyValue {
@@ -59,7 +61,10 @@ impl KeyView for State {
 
 impl StateView for State {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
-        Ok(self.keys.get(key).map(|item| Record::new(EntryId::ZERO, item.value.clone())))
+        Ok(self
+            .keys
+            .get(key)
+            .map(|item| Record::new(WriteId::new(Epoch::ZERO, item.version), item.value.clone())))
     }
 
     fn configuration(&self) -> Configuration {
@@ -68,6 +73,14 @@ impl StateView for State {
 
     fn lookup(&self, _: RequestId, _: Version) -> RequestStatus {
         RequestStatus::Fresh
+    }
+
+    fn horizon(&self) -> Version {
+        Version::ZERO
+    }
+
+    fn version(&self) -> Version {
+        Version::new(1 + self.changes)
     }
 
     fn settings(&self) -> ClusterSettings {

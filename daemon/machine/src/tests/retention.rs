@@ -29,7 +29,7 @@ impl Leader {
             now,
             confirmed: now,
             requests_taken: Timestamp::ZERO,
-            committed: self.applied,
+            committed: self.applied.lowest_index(),
             has_capacity: true,
             is_disk_full: self.is_disk_full,
             can_upgrade: false,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvd_state::{Fill, Progress, ReserveThread, RestoreError, Staging, State};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
-use quorumkv_protocol::{EntryId, ErrorCode, Version};
+use quorumkv_protocol::{EntryId, ErrorCode, LogIndex};
 use quorumkv_replica::{DigestTask, footprint};
 use quorumkv_server::threads::spawn_essential;
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,7 +33,7 @@ const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// A job for the thread. Jobs are done in order.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Send a view of the state when it reaches the task's version.
+    /// Send a view of the state when it reaches the task's index.
     Digest(DigestTask),
     /// Apply these entries, which follow the earlier ones.
     Apply(Vec<Arc<Entry>>),
@@ -118,10 +118,10 @@ impl Applier {
         }
     }
 
-    /// Applies entries, which follow the earlier ones. Returns the last one's version if that is done.
+    /// Applies entries, which follow the earlier ones. Returns the last one's index if that is done.
     /// Otherwise, a later [`Done`] reports it.
-    pub(crate) fn apply(&self, entries: Vec<Arc<Entry>>) -> Option<Version> {
-        let last = entries.last()?.id.version;
+    pub(crate) fn apply(&self, entries: Vec<Arc<Entry>>) -> Option<LogIndex> {
+        let last = entries.last()?.id.index;
         let bytes: usize = entries.iter().map(|entry| footprint(entry)).sum();
         if bytes > DIRECT_APPLY_BYTES
             || self.unfinished.load(Ordering::Acquire) > 0
@@ -210,7 +210,7 @@ impl Worker {
             }
         }
         let position =
-            |task: &DigestTask| entries.iter().position(|entry| entry.id.version == task.compare.version);
+            |task: &DigestTask| entries.iter().position(|entry| entry.id.index == task.compare.index);
         let upto = self.digest.as_ref().and_then(position).map_or(0, |at| at + 1);
         let (before, after) = entries.split_at(upto);
         self.apply_all(before);
@@ -224,7 +224,7 @@ impl Worker {
     fn apply_all(&self, mut entries: &[Arc<Entry>]) {
         while !self.flusher.is_broken() && !entries.is_empty() {
             let (some, others) = entries.split_at(few(entries));
-            let (fill, last) = (self.state.gather(some), some[some.len() - 1].id.version);
+            let (fill, last) = (self.state.gather(some), some[some.len() - 1].id.index);
             self.observers.iter().for_each(|observer| observer.applied(some));
             self.report(Done::Applied(last));
             if fill >= Fill::High {
@@ -237,11 +237,11 @@ impl Worker {
         }
     }
 
-    /// Has a view of the state taken for the wanted digest, if the state is at the right version.
+    /// Has a view of the state taken for the wanted digest, if the state is at the right index.
     fn start_digest(&mut self) {
-        let applied = self.state.applied().version;
-        let Some(task) = self.digest.take_if(|task| task.compare.version <= applied) else { return };
-        if task.compare.version == applied {
+        let applied = self.state.applied().index;
+        let Some(task) = self.digest.take_if(|task| task.compare.index <= applied) else { return };
+        if task.compare.index == applied {
             let is_sealed = self.state.seal();
             self.flusher.submit(Task::Digest(task));
             if !is_sealed {

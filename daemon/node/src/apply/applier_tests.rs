@@ -8,9 +8,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
 
-fn entries(versions: std::ops::RangeInclusive<u64>) -> Vec<Arc<Entry>> {
-    let id = |version| EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version));
-    versions.map(|version| Arc::new(Entry { id: id(version), body: Body::Open.into() })).collect()
+fn entries(indexes: std::ops::RangeInclusive<u64>) -> Vec<Arc<Entry>> {
+    let id = |index| EntryId::new(Epoch::new(1, NodeId::new(9)), LogIndex::new(index));
+    indexes.map(|index| Arc::new(Entry { id: id(index), body: Body::Open.into() })).collect()
 }
 
 fn start(dir: &TempDir) -> (Applier, UnboundedReceiver<Done>) {
@@ -27,8 +27,8 @@ fn rest(applier: &Applier) {
     }
 }
 
-fn digest_at(version: u64) -> Job {
-    let compare = Compare { round: 1, version: Version::new(version), begin: Bytes::new(), bytes: 1 };
+fn digest_at(index: u64) -> Job {
+    let compare = Compare { round: 1, index: LogIndex::new(index), begin: Bytes::new(), bytes: 1 };
     Job::Digest(DigestTask { epoch: Epoch::ZERO, compare })
 }
 
@@ -37,27 +37,27 @@ fn entries_are_applied_at_once_while_the_thread_has_nothing_to_do_and_after_its_
     let dir = TempDir::new().expect("a directory");
     let (applier, mut done) = start(&dir);
     assert_eq!(applier.apply(Vec::new()), None);
-    assert_eq!(applier.apply(entries(1..=3)), Some(Version::new(3)));
-    assert_eq!(applier.state.applied().version, Version::new(3));
+    assert_eq!(applier.apply(entries(1..=3)), Some(LogIndex::new(3)));
+    assert_eq!(applier.state.applied().index, LogIndex::new(3));
 
     // The digest is of the state after entry 5, so no later entry may be applied before.
     applier.submit(digest_at(5));
     assert_eq!(applier.apply(entries(4..=4)), None);
     assert_eq!(applier.apply(entries(5..=7)), None);
     rest(&applier);
-    assert_eq!(applier.apply(entries(8..=8)), Some(Version::new(8)));
+    assert_eq!(applier.apply(entries(8..=8)), Some(LogIndex::new(8)));
     applier.flusher.wait();
     let mut seen = None;
     while let Ok(done) = done.try_recv() {
         match done {
-            Done::StateAt { view, .. } => seen = Some(view.applied().version),
-            Done::Applied(version) => {
-                assert!((4..=7).contains(&version.get()), "{version} was not left to it");
+            Done::StateAt { view, .. } => seen = Some(view.applied().index),
+            Done::Applied(index) => {
+                assert!((4..=7).contains(&index.get()), "{index} was not left to it");
             }
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(seen, Some(Version::new(5)));
+    assert_eq!(seen, Some(LogIndex::new(5)));
     applier.close();
 }
 
@@ -71,12 +71,12 @@ fn entries_are_applied_while_a_flush_and_a_digest_wait_for_the_disk() {
         applier.submit(digest_at(5));
         applier.apply(entries(4..=7));
         rest(&applier);
-        assert_eq!(applier.apply(entries(8..=9)), Some(Version::new(9)));
+        assert_eq!(applier.apply(entries(8..=9)), Some(LogIndex::new(9)));
     });
     applier.flusher.wait();
     let results = std::iter::from_fn(|| done.try_recv().ok()).filter_map(|done| match done {
-        Done::StatePersisted(upto) => Some(("persisted", upto?.version.get())),
-        Done::StateAt { view, .. } => Some(("view", view.version().get())),
+        Done::StatePersisted(upto) => Some(("persisted", upto?.index.get())),
+        Done::StateAt { view, .. } => Some(("view", view.applied().index.get())),
         _ => None,
     });
     assert_eq!(Vec::from_iter(results), [("persisted", 3), ("view", 5)]);
@@ -95,7 +95,7 @@ fn entries_follow_a_snapshot_that_was_installed() {
     applier.submit(Job::WriteChunk(chunk));
     applier.submit(Job::Install(source.identity()));
     rest(&applier);
-    assert_eq!(applier.apply(entries(6..=7)), Some(Version::new(7)));
+    assert_eq!(applier.apply(entries(6..=7)), Some(LogIndex::new(7)));
     applier.close();
 }
 
@@ -103,8 +103,8 @@ fn entries_follow_a_snapshot_that_was_installed() {
 fn what_is_applied_is_in_the_database_when_the_applier_has_closed() {
     let dir = TempDir::new().expect("a directory");
     let (applier, _done) = start(&dir);
-    assert_eq!(applier.apply(entries(1..=9)), Some(Version::new(9)));
+    assert_eq!(applier.apply(entries(1..=9)), Some(LogIndex::new(9)));
     applier.close();
     let state = State::open(dir.path(), Options::default()).expect("the same state");
-    assert_eq!(state.applied().version, Version::new(9));
+    assert_eq!(state.applied().index, LogIndex::new(9));
 }

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvd_state::{ApplyError, Cause, PersistError, Staging, State};
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 use quorumkv_replica::DigestTask;
 use quorumkv_server::threads::spawn_essential;
 use tokio::sync::mpsc::UnboundedSender;
@@ -35,11 +35,11 @@ const CLEANING_PAUSE: Duration = Duration::from_millis(20);
 /// A task for the thread. Tasks are done in order.
 #[derive(Debug)]
 pub(super) enum Task {
-    /// Move the entries up to this version into the database.
-    Move(Version),
+    /// Move the entries up to this index into the database.
+    Move(LogIndex),
     /// Make the state durable up to this entry.
     Persist(EntryId),
-    /// Send a view of the state at the task's version, at which the write buffer is [sealed](State::seal).
+    /// Send a view of the state at the task's index, at which the write buffer is [sealed](State::seal).
     Digest(DigestTask),
     /// Replace the state with a snapshot.
     Install(Box<Staging>),
@@ -81,8 +81,8 @@ impl Flusher {
         }
     }
 
-    /// Has the entries up to this version moved, unless a move is under way.
-    pub(super) fn request_move(&self, upto: Version) {
+    /// Has the entries up to this index moved, unless a move is under way.
+    pub(super) fn request_move(&self, upto: LogIndex) {
         if !self.flags.is_moving.swap(true, Ordering::Relaxed) {
             self.submit(Task::Move(upto));
         }
@@ -123,7 +123,7 @@ impl Worker {
                     let max_time =
                         if has_history && !is_idle { MAX_TIME_WITH_HISTORY } else { MAX_TIME_BEFORE_MOVE };
                     if (is_idle && !self.is_cleaning) || self.moved_at.elapsed() > max_time {
-                        self.is_cleaning = self.move_upto(before.version);
+                        self.is_cleaning = self.move_upto(before.index);
                     } else {
                         self.is_cleaning = self.maintain(State::clean);
                     }
@@ -160,7 +160,7 @@ impl Worker {
     }
 
     /// Returns whether more maintenance is due.
-    fn move_upto(&mut self, upto: Version) -> bool {
+    fn move_upto(&mut self, upto: LogIndex) -> bool {
         self.moved_at = Instant::now();
         self.maintain(|state| state.move_upto(upto))
     }
@@ -177,14 +177,14 @@ impl Worker {
     fn persist(&self, upto: EntryId) {
         let mut persisted = None;
         if !self.is_broken() {
-            let result = match self.state.persist_upto(upto.version) {
+            let result = match self.state.persist_upto(upto.index) {
                 Ok(()) => Ok(upto),
                 Err(PersistError::NoSpace) => self.state.persist_stored(),
                 Err(error) => Err(error),
             };
             match result {
                 // The replica may not know yet that later entries are applied.
-                Ok(stored) => persisted = Some(if stored.version < upto.version { stored } else { upto }),
+                Ok(stored) => persisted = Some(if stored.index < upto.index { stored } else { upto }),
                 Err(PersistError::NoSpace) => {}
                 Err(error) => self.failed(&error.to_string(), error.cause()),
             }
@@ -196,7 +196,7 @@ impl Worker {
         if self.is_broken() {
             return;
         }
-        match self.state.view_at(task.compare.version) {
+        match self.state.view_at(task.compare.index) {
             Ok(Some(view)) => self.report(Done::StateAt { task, view }),
             // This node takes no part in the round.
             Ok(None) => {}

@@ -24,7 +24,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version};
+use quorumkv_protocol::{LeaseId, RequestId, Version, WriteId};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Record, Unreadable};
 use quorumkv_wal as wal;
@@ -64,7 +64,7 @@ impl StateView for StateHandle {
         self.0.get(key).map_err(unreadable)
     }
 
-    fn checksum(&self, key: &[u8], id: EntryId) -> Result<Option<u32>, Unreadable> {
+    fn checksum(&self, key: &[u8], id: WriteId) -> Result<Option<u32>, Unreadable> {
         self.0.checksum(key, id).map_err(unreadable)
     }
 
@@ -104,8 +104,16 @@ impl StateView for StateHandle {
         self.1.take(lease) || self.0.fits_cache()
     }
 
-    fn last_change(&self) -> Option<Version> {
-        self.0.last_change()
+    fn horizon(&self) -> Version {
+        self.0.horizon()
+    }
+
+    fn version(&self) -> Version {
+        self.0.version()
+    }
+
+    fn last_change(&self) -> Version {
+        self.0.position().last_change
     }
 
     fn history_start_within(&self, bytes: u64) -> Version {

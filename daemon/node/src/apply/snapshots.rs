@@ -9,7 +9,7 @@ use kvd_state::{ChunkError, ReadError, SnapshotSource, State};
 use parking_lot::Mutex;
 use quorumkv_protocol::client::SnapshotProgress;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{LogIndex, NodeId};
 
 use crate::fatal::die;
 use crate::shared::Load;
@@ -143,10 +143,10 @@ impl SnapshotServer {
         open.get(&node).map(|&Open { sent, total, .. }| SnapshotProgress { sent, total: total.max(sent) })
     }
 
-    /// The last version of the oldest snapshot that is being copied.
-    pub(crate) fn oldest(&self) -> Option<Version> {
+    /// The last index of the oldest snapshot that is being copied.
+    pub(crate) fn oldest(&self) -> Option<LogIndex> {
         let open = self.open.lock();
-        open.values().map(|snapshot| snapshot.source.identity().version).min()
+        open.values().map(|snapshot| snapshot.source.identity().index).min()
     }
 
     /// Whether a replica is copying a snapshot, or has just copied one and is catching up from the log.

@@ -6,12 +6,12 @@ use quorumkv_protocol::{EntryId, Epoch};
 use super::*;
 
 fn id_at(version: u64) -> EntryId {
-    EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version))
+    EntryId::new(Epoch::new(1, NodeId::new(9)), LogIndex::new(version))
 }
 
 /// Puts a hundred kilobytes with each entry.
 fn put_until(state: &State, last: u64) {
-    for version in state.applied().version.get() + 1..=last {
+    for version in state.applied().index.get() + 1..=last {
         let put = |part| {
             Effect::put(
                 format!("key-{version:04}-{part:02}").into(),
@@ -66,7 +66,7 @@ fn a_restore_holds_the_log_while_it_advances_and_until_the_replica_has_caught_up
     }
     server.release(REPLICA);
     fall_silent();
-    assert_eq!((server.is_restoring(), server.oldest()), (true, Some(Version::new(15))));
+    assert_eq!((server.is_restoring(), server.oldest()), (true, Some(LogIndex::new(15))));
     server.release(REPLICA);
     assert_eq!((server.is_restoring(), server.oldest()), (false, None));
 }

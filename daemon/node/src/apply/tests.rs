@@ -3,14 +3,14 @@ use std::fs;
 
 use bytes::Bytes;
 use quorumkv_protocol::mutation::Body;
-use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId};
+use quorumkv_protocol::{Encoded, EntryId, Epoch, LogIndex, NodeId};
 use tempfile::TempDir;
 
 use super::*;
 
 /// A log after `base` with entries that have no effects.
 fn log(dir: &Path, base: u64, last: u64) {
-    let mark = |version| mark(EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version)));
+    let mark = |version| mark(EntryId::new(Epoch::new(1, NodeId::new(9)), LogIndex::new(version)));
     let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
     let (log, _) = wal::Log::open(dir, options, 0).expect("a new log");
     let mut writer = log.spawn(|_: wal::DurableGroup<()>| (), |error| panic!("{error}")).expect("threads");

@@ -37,7 +37,7 @@ impl TrafficLog {
     /// Takes samples, and never returns.
     pub(super) async fn record(&self, node: &Node) {
         let measure = || {
-            let committed = Some(node.freshness.committed()).filter(|_| node.is_ready());
+            let committed = Some(node.log_indexes().1).filter(|_| node.is_ready());
             (Instant::now(), committed, node.metrics.reads_and_writes())
         };
         let mut clock = interval_at(Instant::now() + INTERVAL, INTERVAL);

@@ -139,7 +139,7 @@ impl Cluster for NodeCluster {
         let faults = [(Fault::DiskFull, node.health.disk_remark().is_some()), (Fault::Damaged, is_damaged)];
         NodeStatus {
             leader: status.leader.map(NodeId::get),
-            committed: status.committed,
+            committed: node.log_indexes().1,
             is_learner: is_listed_as_learner(&node.topology.configurations().latest, node.id),
             is_serving: node.availability.check(Service::Full).is_ok(),
             faults: faults

@@ -48,8 +48,7 @@ impl Compactor {
             {
                 compacted_at = Instant::now();
                 let state = self.node.state();
-                let version =
-                    Version::new(state.last_change().unwrap_or_default().get().saturating_sub(kept));
+                let version = Version::new(state.position().last_change.get().saturating_sub(kept));
                 if version > state.settings().compacted {
                     self.execute(Command::Compact { version }).await;
                 }

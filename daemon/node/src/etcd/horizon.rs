@@ -26,7 +26,7 @@ impl Horizon {
     /// Runs until the node stops.
     pub(super) fn spawn(node: &Arc<Node>) -> watch::Receiver<Version> {
         let (published, receiver) = watch::channel(Version::ZERO);
-        let next = (node.state().last_change().unwrap_or_default(), Instant::now());
+        let next = (node.state().position().last_change, Instant::now());
         let mut horizon = Self { node: Arc::clone(node), published, next };
         node.tasks.spawn_until(node.stopping.clone(), async move {
             loop {
@@ -42,7 +42,8 @@ impl Horizon {
         let Some(retention) = state.settings().history else { return };
         let is_due = since.elapsed() >= Duration::from_millis(retention.keep_ms / STEPS)
             || state.history_start_within(retention.max_bytes / STEPS) > next.max(state.settings().compacted);
-        if is_due && let Some(present) = state.last_change() {
+        if is_due {
+            let present = state.position().last_change;
             self.next = (present, Instant::now());
             self.published.send_if_modified(|horizon| std::mem::replace(horizon, next) != next);
         }

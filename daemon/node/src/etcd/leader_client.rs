@@ -97,23 +97,26 @@ impl LeaderClient {
         mut write: OpenWrite<'_>,
         first: Option<Box<Attempt>>,
     ) -> Result<CommandResult, Status> {
-        let decided = self.decide(&mut write, first).await?;
-        let OpenWrite { ticket, command, actor, deadline, .. } = write;
-        drop(ticket);
-        let result = match (decided, command) {
-            (Err(Rejection::LimitExceeded(limit)), Command::Transaction(transaction))
-                if limit.widened() != limit =>
-            {
-                let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
-                self.decide(&mut self.begin(large, actor, deadline), None).await??
-            }
-            (decided, _) => decided?,
-        };
-        if !self.node.freshness.has_applied(result.version) {
-            let applied = timeout_at(deadline.into(), self.node.freshness.applied(result.version));
-            applied.await.map_err(|_| Status::OUTCOME_UNKNOWN)?;
+        let mut decided = self.decide(&mut write, first).await?;
+        if matches!(decided, Err(Rejection::LimitExceeded(limit)) if limit.widened() != limit)
+            && let Command::Transaction(transaction) = write.command
+        {
+            let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
+            write = self.begin(large, write.actor, write.deadline);
+            decided = self.decide(&mut write, None).await?;
         }
-        Ok(result)
+        let (result, deadline) = (decided?, write.deadline);
+        // An entry that changes no key keeps the version, so that cannot tell whether this node has applied it.
+        let applied = async {
+            if write.ticket.answer().await.is_err() {
+                let mut retries = Retries::until(deadline);
+                while self.node.freshness.barrier(deadline).await.is_err() {
+                    retries.pause().await.then_some(())?;
+                }
+            }
+            Some(result)
+        };
+        timeout_at(deadline.into(), applied).await.ok().flatten().ok_or(Status::OUTCOME_UNKNOWN)
     }
 
     /// Sends a write until it is executed, or rejected without any effect.

@@ -14,7 +14,7 @@ use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::range::{KeyValue, Projection};
-use quorumkv_protocol::transaction::{Path, Step, Transaction};
+use quorumkv_protocol::transaction::{Path, Transaction};
 use quorumkv_protocol::{ClusterId, Version};
 use quorumkv_replica::requests::Done;
 use quorumkv_server::memory;
@@ -25,7 +25,7 @@ use super::batcher::Batcher;
 use super::blocks::BlockSender;
 use super::leader_client::LeaderClient;
 use super::quorum::{OUTAGE_TIMEOUT, Quorum};
-use super::view::{NodeView, check_reached, checked, revision_at};
+use super::view::{NodeView, checked, revision_at};
 use crate::serve::{Forwarder, blocking_slot};
 use crate::shared::{Lane, Node};
 use crate::watch::Hub;
@@ -100,16 +100,6 @@ impl NodeStore {
         Ok(())
     }
 
-    /// The version that the leader has to find in its history for a read at a revision. It knows only the end of its
-    /// log, so a revision after the last change becomes one beyond that.
-    async fn required_version(&self, revision: Version, deadline: Instant) -> Result<Version, Status> {
-        let is_reached = || check_reached(&self.node, revision, self.node.state().applied().version).is_ok();
-        if !is_reached() {
-            self.quorum().catch_up(deadline).await?;
-        }
-        Ok(if is_reached() { revision } else { Version::new(u64::MAX) })
-    }
-
     /// Compacts up to a revision. The automatic compaction reaches the present one of an idle cluster, which must not
     /// fail the first client that asks for the same.
     async fn compact(
@@ -119,8 +109,6 @@ impl NodeStore {
         deadline: Instant,
     ) -> Result<CommandResult, Status> {
         let state = self.node.state();
-        self.quorum().catch_up(deadline).await?;
-        check_reached(&self.node, version, state.applied().version)?;
         match self.commit(Command::Compact { version }, actor, deadline).await {
             Err(status) if status == Status::COMPACTED => self.quorum().catch_up(deadline).await?,
             outcome => return outcome,
@@ -128,7 +116,7 @@ impl NodeStore {
         if version != state.settings().compacted || !self.hub.request_mark(version) {
             return Err(Status::COMPACTED);
         }
-        Ok(result_of(state.applied().version, Path::default(), 0))
+        Ok(result_of(state.version(), Path::default(), 0))
     }
 
     /// Whether the cluster is ready for blocks. A write that waits for a leader waits alone, so that it is withdrawn
@@ -185,14 +173,6 @@ impl NodeStore {
             self.require_history(deadline).await?;
             match command {
                 Command::Compact { version } => Box::pin(self.compact(version, actor, deadline)).await,
-                Command::Transaction(mut transaction) => {
-                    for step in &mut transaction.steps {
-                        if let Step::RequireVersion { version } = step {
-                            *version = Box::pin(self.required_version(*version, deadline)).await?;
-                        }
-                    }
-                    self.commit(Command::Transaction(transaction), actor, deadline).await
-                }
                 command => self.commit(command, actor, deadline).await,
             }
         };
@@ -215,11 +195,12 @@ const fn result_of(version: Version, path: Path, deleted: u32) -> CommandResult 
 
 impl Store for NodeStore {
     fn position(&self) -> Position {
-        let applied = self.node.state().applied();
+        let kvd_state::Position { applied, version, .. } = self.node.state().position();
         Position {
             cluster: self.node.topology.cluster().map_or(0, ClusterId::get),
             member: self.node.id.get(),
-            version: applied.version,
+            version,
+            index: applied.index,
             term: applied.epoch.counter(),
         }
     }

@@ -36,16 +36,10 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
     }
 }
 
-/// The revision of the keys at an applied version. As in etcd, it is 1 before the first change.
+/// The revision that etcd's clients are told for an applied version. The two differ only until an upgrade from
+/// release 0.3 is complete: its members refuse a revision after the last change of a key.
 pub(super) fn revision_at(node: &Node, version: Version) -> Version {
-    let database = node.state().database();
-    // The version itself names the same keys, so a damaged history fails no call that has written.
-    checked(node, database, node.state().last_change_upto(version)).unwrap_or(version).max(Version::new(1))
-}
-
-/// Refuses a revision after that of the keys at the applied version.
-pub(super) fn check_reached(node: &Node, revision: Version, applied: Version) -> Result<(), Status> {
-    if revision > revision_at(node, applied) { Err(Status::FUTURE_REVISION) } else { Ok(()) }
+    version.min(node.state().position().last_change)
 }
 
 impl NodeView {
@@ -76,7 +70,6 @@ impl View for NodeView {
     }
 
     fn at(&self, version: Version) -> Result<Box<dyn View>, Status> {
-        check_reached(&self.node, version, self.view.applied().version)?;
         Ok(self.with(self.view.at(version)?))
     }
 

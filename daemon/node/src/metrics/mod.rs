@@ -204,7 +204,7 @@ impl Metrics {
             leader: add(r, "leader", "1 if this node leads"),
             committed: add(r, "committed_version", "Last version known to be committed"),
             applied: add(r, "applied_version", "Last version applied to the state"),
-            lag: add(r, "lag_versions", "Versions behind the leader"),
+            lag: add(r, "lag_versions", "Log entries behind the leader"),
             epoch: add(r, "epoch", "Counter of the epoch promised"),
             members_reachable: add(r, "members_reachable", "Reachable members, including this node"),
             zookeeper: add(r, "zookeeper_connected", "1 if the ZooKeeper session is connected"),
@@ -378,8 +378,8 @@ impl Metrics {
         self.disk_stalled.set(status.stall.is_some().into());
         self.quarantined.set(status.damaged.into());
         self.leader.set((status.role == NodeRole::Leader).into());
-        self.committed.set(status.committed.get());
-        self.applied.set(status.applied.get());
+        self.committed.set(status.committed_version.get());
+        self.applied.set(status.applied_version.get());
         self.lag.set(status.lag);
         self.epoch.set(status.promise.counter());
         self.members_reachable.set(i64::try_from(status.reachable).unwrap_or(i64::MAX));

@@ -46,7 +46,7 @@ impl Directory {
 
     /// Takes a committed configuration if it is newer, and forgets the members that it has removed.
     pub(crate) fn commit(&mut self, configuration: &Configuration) {
-        let age = |it: &Configuration| (it.id.version, !it.voters.is_empty());
+        let age = |it: &Configuration| (it.id.index, !it.voters.is_empty());
         if age(configuration) > age(&self.configuration) {
             let before = std::mem::replace(&mut self.configuration, configuration.clone());
             for removed in before.members().filter(|it| configuration.member(it.node).is_none()) {

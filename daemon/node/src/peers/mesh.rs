@@ -114,7 +114,7 @@ impl Mesh {
         let (latest, committed) = (&configurations.latest, &configurations.committed);
         let is_current = |own: &Announcement| {
             own.replica.as_ref().is_some_and(|it| (it.rank(), it.leader) == ((last_epoch, latest.id), leader))
-                && own.directory.as_ref().is_none_or(|it| it.configuration.id.version >= committed.id.version)
+                && own.directory.as_ref().is_none_or(|it| it.configuration.id.index >= committed.id.index)
         };
         if is_current(&self.shared.lock().participant.own) {
             return;

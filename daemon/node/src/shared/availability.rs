@@ -105,7 +105,7 @@ impl Availability {
     }
 
     /// Whether the node takes part in the protocol.
-    pub(super) fn has_joined(&self) -> bool {
+    pub(crate) fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Acquire)
     }
 

@@ -11,7 +11,7 @@ use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{Digest, SnapshotChunk};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
 use quorumkv_wal::VerifyError;
 use tokio::sync::oneshot;
@@ -75,7 +75,7 @@ pub(crate) enum Done {
     /// The log is durable up to this batch.
     Persisted(PersistId),
     /// The state has applied everything up to this version.
-    Applied(Version),
+    Applied(LogIndex),
     /// The state is durable up to this entry; `None` if it is damaged.
     StatePersisted(Option<EntryId>),
     /// The state has reached the version of which a digest was asked for.

@@ -35,8 +35,8 @@ impl Freshness {
 
     /// Follows the replica's status, and wakes the tasks whose version is applied.
     pub(super) fn publish(&self, status: &Status) {
-        self.committed.store(status.committed.get(), Ordering::Relaxed);
-        self.version_waiters.advance(status.applied);
+        self.committed.store(status.committed_version.get(), Ordering::Relaxed);
+        self.version_waiters.advance(status.applied_version);
     }
 
     /// A version that is known to be committed.
@@ -84,7 +84,7 @@ impl Freshness {
     }
 
     pub(crate) fn has_applied(&self, version: Version) -> bool {
-        self.state.applied().version >= version
+        self.state.version() >= version
     }
 }
 

@@ -64,11 +64,11 @@ impl OpenCalls {
             return;
         }
         for entry in entries {
-            if let Some(completion) = entry.completion()
+            if let Some((completion, version)) = entry.completion().zip(entry.version())
                 && completion.request.client == self.client
                 && let Some(slot) = slots.get(completion.request.sequence)
             {
-                slot.answer(|| Ok(Done { version: entry.id.version, outcome: completion.outcome }));
+                slot.answer(|| Ok(Done { version, outcome: completion.outcome }));
             }
         }
     }
@@ -139,14 +139,14 @@ impl Drop for Ticket<'_> {
 mod tests {
     use futures::FutureExt;
     use quorumkv_protocol::mutation::{Body, Mutation, Outcome};
-    use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
+    use quorumkv_protocol::{EntryId, Epoch, ErrorCode, LogIndex, NodeId};
 
     use super::*;
     use crate::shared::replies::failure_of;
 
     fn entry(version: u64, request: RequestId) -> Arc<Entry> {
         let write = Mutation::of_request(request, 0, [].into_iter().collect(), Outcome::Applied);
-        let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version));
+        let id = EntryId::new(Epoch::new(1, NodeId::new(1)), LogIndex::new(version));
         Arc::new(Entry { id, body: Body::Write(write).into() })
     }
 

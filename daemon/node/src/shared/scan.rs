@@ -136,7 +136,7 @@ impl Scan {
                     // A count that finishes in one step occupies no snapshot slot.
                     (None, Source::Present | Source::NewSnapshot) => None,
                 };
-                Response::Counted(CountStep { keys, next, at: view.applied().version })
+                Response::Counted(CountStep { keys, next, at: view.newest() })
             }
         })
     }
@@ -148,14 +148,14 @@ impl Scan {
             value: Versioned { version: record.id.version, value: record.value },
         };
         let items = page.items.into_iter().map(item).collect();
-        Ok(Scanned { items, more: page.more, at: view.applied().version })
+        Ok(Scanned { items, more: page.more, at: view.newest() })
     }
 
     fn keys(&self, view: &View) -> Result<KeyPage, ReadError> {
         let page = self.page(view, Values::Omit)?;
         let item = |(key, record): (Bytes, Record)| KeyItem { key, version: record.id.version };
         let items = page.items.into_iter().map(item).collect();
-        Ok(KeyPage { items, more: page.more, at: view.applied().version })
+        Ok(KeyPage { items, more: page.more, at: view.newest() })
     }
 
     fn page(&self, view: &View, values: Values) -> Result<Page, ReadError> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumkv_protocol::client::{DamageFound, DamagedPart, GaveUp, NodeRole, NodeStatus};
-use quorumkv_protocol::{Epoch, Version};
+use quorumkv_protocol::{Epoch, LogIndex, Version};
 use quorumkv_replica::{Membership, Status, Timestamp};
 
 use super::unstarted::awaits_founders;
@@ -153,6 +153,17 @@ impl Node {
             })
     }
 
+    /// The last index of this node's log, and the last one that it knows to be committed.
+    pub(crate) fn log_indexes(&self) -> (LogIndex, LogIndex) {
+        let replica = self.health.published().replica;
+        replica.map(|(status, _)| (status.last.index, status.committed)).unwrap_or_default()
+    }
+
+    /// Whether this node's log has ever had an entry.
+    pub(crate) fn has_entries(&self) -> bool {
+        self.log_indexes().0 > LogIndex::ZERO
+    }
+
     /// The status of this node.
     pub(crate) fn status(&self) -> NodeStatus {
         let published = self.health.published();
@@ -168,9 +179,9 @@ impl Node {
             epoch: replica.map_or(Epoch::ZERO, |status| status.promise),
             leader,
             leader_address: leader.and_then(|leader| self.topology.address_of(leader)),
-            last: replica.map_or(Version::ZERO, |status| status.last.version),
-            committed: replica.map_or(Version::ZERO, |status| status.committed),
-            applied: replica.map_or(Version::ZERO, |status| status.applied),
+            last: replica.map_or(Version::ZERO, |status| status.last_version),
+            committed: replica.map_or(Version::ZERO, |status| status.committed_version),
+            applied: replica.map_or(Version::ZERO, |status| status.applied_version),
             lag: replica.map_or(0, |status| status.lag),
             sync_p99_us: self.metrics.sync_p99_us(),
             zookeeper: published.zookeeper.to_owned(),

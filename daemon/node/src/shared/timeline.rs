@@ -103,7 +103,7 @@ impl Timeline {
                 (Trouble, None, format!("began to restore from {}", name(*source)))
             }
             Notice::Restored { snapshot } | Notice::Repaired { snapshot } => {
-                (Progress, None, format!("was restored from a snapshot at version {}", snapshot.version))
+                (Progress, None, format!("was restored from a snapshot at index {}", snapshot.index))
             }
             _ => return,
         };

@@ -1,4 +1,4 @@
-use quorumkv_protocol::{EntryId, Epoch, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, Version};
 use quorumkv_replica::Membership;
 use tempfile::TempDir;
 
@@ -49,8 +49,11 @@ fn status(role: NodeRole) -> Status {
         leader: None,
         leader_heard: Timestamp::ZERO,
         last: EntryId::ZERO,
-        committed: Version::ZERO,
-        applied: Version::ZERO,
+        committed: LogIndex::ZERO,
+        applied: LogIndex::ZERO,
+        last_version: Version::FIRST,
+        committed_version: Version::FIRST,
+        applied_version: Version::FIRST,
         lag: 0,
         fresh: None,
         restoring: false,

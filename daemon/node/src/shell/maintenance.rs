@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use kvd_state::{Scrub, Scrubbed, Shortage, State};
 use quorumkv_links::host::log_stall;
 use quorumkv_protocol::client::DamagedPart;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 use quorumkv_replica::{Stall, Status};
 use quorumkv_wal::{DamagedSegment, VerifyError};
 use tokio::sync::mpsc::UnboundedSender;
@@ -234,7 +234,7 @@ impl Maintenance {
     pub(super) fn on_persisted(
         &mut self,
         persisted: Option<EntryId>,
-        slowest_follower: Option<Version>,
+        slowest_follower: Option<LogIndex>,
         log: &mut LogWriter,
     ) -> Option<EntryId> {
         self.persisting = false;

@@ -43,7 +43,7 @@ pub(super) fn account(
         epoch: status.promise,
         configuration: configuration.id,
         committed: configuration.id == replica.committed_configuration().id,
-        last: status.last.version,
+        last: status.last_version,
         members: configuration.members().map(describe).collect(),
     })
 }

@@ -41,7 +41,7 @@ async fn keep(coordinator: Coordinator, mut latest: watch::Receiver<Option<Membe
         let is_older = |stored: &[u8]| {
             decode_membership(stored).is_ok_and(|stored| {
                 stored.cluster == membership.cluster
-                    && stored.configuration.id.version < membership.configuration.id.version
+                    && stored.configuration.id.index < membership.configuration.id.index
             })
         };
         let text = encode_membership(&membership);

@@ -65,7 +65,7 @@ pub(super) fn open(
                 ..wal::Options::default()
             },
             retain_bytes: config.log_retain_bytes,
-            known_durable: if is_sole_voter { state.applied().version.get() } else { 0 },
+            known_durable: if is_sole_voter { state.applied().index.get() } else { 0 },
         };
         let (routes, metrics, done) = (Arc::clone(routes), Arc::clone(metrics), done.clone());
         let on_durable = move |last: Option<PersistId>, Synced { records, bytes, took }| {

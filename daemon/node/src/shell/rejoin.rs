@@ -14,9 +14,7 @@ use quorumkv_protocol::client::Members;
 use quorumkv_protocol::frame::{CLIENT_FRAME_LIMIT, PEER_FRAME_LIMIT};
 use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal};
-use quorumkv_protocol::{
-    ClusterId, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version,
-};
+use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope};
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::{ZOOKEEPER_TIMEOUT, retry};
@@ -181,7 +179,7 @@ async fn claim(
     open: &mut Option<ChangeRequest>,
 ) -> Option<Outcome> {
     let all = || members.members.iter().map(|known| &known.member);
-    if node.status().last > Version::ZERO || all().any(|member| member.node == node.id) {
+    if node.has_entries() || all().any(|member| member.node == node.id) {
         return None;
     }
     if open.is_none() {
@@ -237,7 +235,7 @@ async fn join(node: &Node, members: &Members, via: &str) -> Outcome {
     }
     // The successor of a learner needs a new id with the same intent, or it would never be promoted.
     let intent = Intent::of(old.node).filter(|&intent| !known.votes && Intent::of(node.id) != Some(intent));
-    if let Some(intent) = intent.filter(|_| node.status().last == Version::ZERO) {
+    if let Some(intent) = intent.filter(|_| !node.has_entries()) {
         return Outcome::Claimed(intent.mark(rand::random()));
     }
     let change = Change::Replace { old: old.node, new };

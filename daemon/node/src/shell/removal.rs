@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumkv_protocol::{ClusterId, Version};
+use quorumkv_protocol::{ClusterId, LogIndex};
 use quorumkv_replica::{Status, Timestamp};
 use quorumkv_server::data_dir::write_atomic;
 use tokio::task::spawn_blocking;
@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A leader that is silent for this long has dropped this node.
 const LEADER_SILENCE: Duration = Duration::from_secs(3);
 
-/// Reports to the owner if this node was removed. `file` holds the version of a committed configuration that
+/// Reports to the owner if this node was removed. `file` holds the index of a committed configuration that
 /// includes the node.
 pub(super) async fn watch(node: Arc<Node>, cluster: ClusterId, file: PathBuf) {
     let mut member_since = load(&file).await;
@@ -31,14 +31,14 @@ pub(super) async fn watch(node: Arc<Node>, cluster: ClusterId, file: PathBuf) {
     loop {
         let known = node.topology.configurations();
         if known.is_settled(node.id) {
-            let since = *member_since.get_or_insert(known.committed.id.version);
+            let since = *member_since.get_or_insert(known.committed.id.index);
             is_stored = is_stored || store(&file, since).await;
         } else if known.member(node.id).is_none()
             && let Some(since) = member_since
             && let Ok((current, _)) = ask_members(&node, cluster, &known.latest).await
             && current.committed
             // A deposed leader may not know of this node's addition.
-            && current.configuration.version > since
+            && current.configuration.index > since
             && current.members.iter().all(|status| status.member.node != node.id)
         {
             // The owner stops only when the process is about to exit.
@@ -54,14 +54,14 @@ pub(super) fn has_leader(status: &Status, now: Timestamp) -> bool {
     status.leader.is_some() && now.since(status.leader_heard) < LEADER_SILENCE
 }
 
-async fn load(file: &Path) -> Option<Version> {
+async fn load(file: &Path) -> Option<LogIndex> {
     let file = file.to_owned();
     let text = spawn_blocking(move || std::fs::read_to_string(file)).await.ok()?.ok()?;
-    text.trim_end().parse().ok().map(Version::new)
+    text.trim_end().parse().ok().map(LogIndex::new)
 }
 
-/// Returns whether the version is durable. The log and the state report a disk that fails.
-async fn store(file: &Path, since: Version) -> bool {
+/// Returns whether the index is durable. The log and the state report a disk that fails.
+async fn store(file: &Path, since: LogIndex) -> bool {
     let file = file.to_owned();
     let written = spawn_blocking(move || write_atomic(&file, format!("{since}\n").as_bytes()));
     matches!(written.await, Ok(Ok(())))

@@ -73,7 +73,7 @@ impl Stopwatch {
 
 #[cfg(test)]
 mod tests {
-    use quorumkv_protocol::{NodeId, Version};
+    use quorumkv_protocol::{LogIndex, NodeId};
 
     use super::*;
 
@@ -88,7 +88,7 @@ mod tests {
     }
 
     fn established() -> Notice {
-        Notice::Established { epoch: EPOCH, opening: Version::new(9) }
+        Notice::Established { epoch: EPOCH, opening: LogIndex::new(9) }
     }
 
     #[test]

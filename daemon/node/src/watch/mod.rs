@@ -75,7 +75,7 @@ impl Hub {
     /// The hub of a node that has not begun to apply entries.
     pub(crate) fn new(node: Arc<Node>) -> Self {
         Self {
-            ring: Mutex::new(Ring::new(node.state().applied().version, node.state().settings())),
+            ring: Mutex::new(Ring::new(node.state().version(), node.state().settings())),
             node,
             routing: Mutex::default(),
             streams: AtomicUsize::new(0),
@@ -200,12 +200,12 @@ impl ApplyObserver for Hub {
                 self.request_mark(settings.compacted);
             }
         }
-        let page = Page::of(entries);
+        let page = Page::of(entries, self.node.state().version());
         self.change_ring(|ring, capacity| ring.append(page, capacity));
     }
 
-    fn installed(&self, snapshot: EntryId) {
-        let settings = self.node.state().settings();
-        self.change_ring(|ring, _| ring.reset(snapshot.version, settings));
+    fn installed(&self, _: EntryId) {
+        let (version, settings) = (self.node.state().version(), self.node.state().settings());
+        self.change_ring(|ring, _| ring.reset(version, settings));
     }
 }

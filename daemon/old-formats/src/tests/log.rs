@@ -7,7 +7,7 @@ use quorumkv_protocol::access::{Record, Row, RowChange, User};
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, KeyMeta, Mutation, Outcome};
-use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LeaseId, LogIndex, NodeId, RequestId, Version};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const LEASE: LeaseId = LeaseId::new(7);
@@ -16,7 +16,7 @@ pub(super) const LEASE: LeaseId = LeaseId::new(7);
 pub(super) const LARGE: usize = 400;
 
 pub(super) fn id_at(version: u64) -> EntryId {
-    let id = EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version));
+    let id = EntryId::new(Epoch::new(1, NodeId::new(9)), LogIndex::new(version));
     if version == 0 { EntryId::ZERO } else { id }
 }
 

@@ -48,10 +48,7 @@ impl Release {
 
     /// The entries that a state lacks up to a version.
     pub(super) fn missing(&self, state: &State, last: u64) -> Vec<Entry> {
-        log(self.format, last)
-            .into_iter()
-            .filter(|entry| entry.id.version > state.applied().version)
-            .collect()
+        log(self.format, last).into_iter().filter(|entry| entry.id.index > state.applied().index).collect()
     }
 
     /// Applies entries in one batch. Rows of the history stay when they are dead.

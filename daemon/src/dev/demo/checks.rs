@@ -103,7 +103,7 @@ mod tests {
             round: 1,
             last: EntryId::ZERO,
             promise: Epoch::ZERO,
-            committed: Version::ZERO,
+            committed: quorumkv_protocol::LogIndex::ZERO,
             touched: None,
             decided: id == 1,
         };

@@ -134,7 +134,7 @@ impl Tour<'_> {
         let evidence = checks::quorum_read(&got, self.latest(), self.shape.nodes)?;
         line(&format!("quorum read at node {node}: {}", describe(got.value.as_ref())));
         for Witness { node, last, committed, decided, .. } in &evidence.witnesses {
-            let (name, epoch, version) = (self.name(*node), last.epoch.counter(), last.version);
+            let (name, epoch, version) = (self.name(*node), last.epoch.counter(), last.index);
             let mark = if *decided { "  <- decides" } else { "" };
             line(&format!(
                 "  {name}: log ends at {version} in epoch {epoch}, committed up to {committed}{mark}"

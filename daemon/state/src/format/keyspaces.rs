@@ -36,7 +36,7 @@ const CHANGE_EXPIRY: Expiry =
     Expiry { time: |key| key.first_chunk().copied().map_or(u64::MAX, u64::from_be_bytes), address: |_| None };
 
 pub(crate) fn note(applied: EntryId, ledger: &Ledger) -> Bytes {
-    [&id_bytes(applied)[..], &ledger.encode()].concat().into()
+    [&id_bytes(applied.epoch, applied.index.get())[..], &ledger.encode()].concat().into()
 }
 
 /// The last applied entry, and the encoded ledger.

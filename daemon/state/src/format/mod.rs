@@ -1,4 +1,4 @@
-//! The format of the rows in the database, in version 6; `CURRENT` names the version.
+//! The format of the rows in the database, in version 7; `CURRENT` names the version.
 //!
 //! All numbers are big-endian, so that the order of the bytes is that of the numbers. They have 64 bits unless
 //! the table says otherwise.
@@ -12,11 +12,12 @@
 //! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that was never given one |
 //! | meta | `h` | the horizon of the request table |
 //! | meta | `l`, lease | TTL, phase u8 (0 fresh, 1 checkpointed, 2 ending), for phase 1 the remaining time |
-//! | meta | `r`, client, sequence | floor, version, outcome u8, actual version (or zero) |
+//! | meta | `r`, client, sequence | floor, index; 0xff and the version, unless that is the index; outcome u8, actual version (or zero) |
 //! | meta | `s` | protocol u16, compaction mark, with history also its age and size; absent for the default settings |
 //! | meta | `u`, then `a`, or `o` and a role's name, or `u` and a user's | the row, as it is in an entry (postcard) |
+//! | meta | `v` | the version, once the cluster counts them |
 //!
-//! The database's note has the last applied entry (counter, node, version), and then the
+//! The database's note has the last applied entry (counter, node, index), and then the
 //! [size of the history](super::ledger): first version, last version and bytes of each bucket.
 //!
 //! Outcomes: 0 applied, 1 not found, 2 mismatch. Later outcomes are encoded as in an entry (postcard), in the
@@ -38,7 +39,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Outcome;
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version, frame};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LogIndex, NodeId, RequestId, Version, frame};
 use quorumkv_replica::requests::Row;
 
 pub(crate) use access::{ACCESS, access_key, access_value, decode_access};
@@ -59,7 +60,7 @@ pub(crate) use row::{DataRow, StoredValue};
 pub(crate) const VERSION: u32 = 7;
 
 /// The oldest version whose databases need no conversion. Later ones only allow more in the same rows: version 7 has
-/// users and roles with any name.
+/// users and roles with any name, and counted versions.
 pub(crate) const OLDEST_NATIVE_VERSION: u32 = 6;
 
 /// The oldest version that can be [converted](crate::conversion).
@@ -70,6 +71,12 @@ pub(crate) const CONFIGURATION: &[u8] = b"c";
 
 /// Key of the request table's horizon.
 pub(crate) const HORIZON: &[u8] = b"h";
+
+/// Key of the state's version.
+pub(crate) const COUNTER: &[u8] = b"v";
+
+/// Precedes the version in a request's result. No outcome begins with it.
+const HAS_VERSION: u8 = 0xff;
 
 /// First byte of the keys of request results.
 const REQUEST: u8 = b'r';
@@ -92,6 +99,7 @@ pub(crate) enum MetaRow {
     Lease(Lease),
     Result(Row),
     Settings(ClusterSettings),
+    Version(Version),
 }
 
 impl MetaRow {
@@ -104,8 +112,10 @@ impl MetaRow {
                 .ok_or(Malformed("a configuration"));
         }
         if key == HORIZON {
-            let horizon = <[u8; NUMBER]>::try_from(value).map_err(|_| Malformed("a horizon"))?;
-            return Ok(Self::Horizon(Version::new(u64::from_be_bytes(horizon))));
+            return decode_version(value).map(Self::Horizon);
+        }
+        if key == COUNTER {
+            return decode_version(value).map(Self::Version);
         }
         if key == SETTINGS {
             return decode_settings(value).map(Self::Settings);
@@ -120,6 +130,10 @@ impl MetaRow {
     }
 }
 
+pub(crate) fn decode_version(value: &[u8]) -> Result<Version, Malformed> {
+    value.try_into().map(u64::from_be_bytes).map(Version::new).map_err(|_| Malformed("a version"))
+}
+
 fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
     let (tag, mut key) = key.split_first()?;
     if *tag != REQUEST || key.len() != 2 * NUMBER {
@@ -127,7 +141,13 @@ fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
     }
     let request = RequestId { client: ClientId::new(take(&mut key)?), sequence: take(&mut key)? };
     let mut value = value;
-    let (floor, version) = (take(&mut value)?, Version::new(take(&mut value)?));
+    let (floor, index) = (take(&mut value)?, LogIndex::new(take(&mut value)?));
+    let mut version = index.as_version();
+    if let Some(rest) = value.strip_prefix(&[HAS_VERSION]) {
+        value = rest;
+        // Replicas compare bytes, so a row has only one encoding.
+        version = take(&mut value).map(Version::new).filter(|&stated| stated != version)?;
+    }
     let (tag, actual) = value.split_first()?;
     let outcome = match (*tag, actual.try_into().map(u64::from_be_bytes)) {
         (0, Ok(0)) => Outcome::Applied,
@@ -136,7 +156,7 @@ fn decode_row(key: &[u8], value: &[u8]) -> Option<Row> {
         (3.., _) => frame::decode(value).ok().filter(|outcome: &Outcome| outcome.plain().is_none())?,
         _ => return None,
     };
-    Some(Row { request, floor, version, outcome })
+    Some(Row { request, floor, index, version, outcome })
 }
 
 pub(crate) fn request_key(request: RequestId) -> Bytes {
@@ -148,9 +168,13 @@ pub(crate) fn request_key(request: RequestId) -> Bytes {
 }
 
 pub(crate) fn row_value(row: &Row) -> Bytes {
-    let mut value = BytesMut::with_capacity(ROW_LENGTH);
+    let mut value = BytesMut::with_capacity(ROW_LENGTH + 1 + NUMBER);
     value.put_u64(row.floor);
-    value.put_u64(row.version.get());
+    value.put_u64(row.index.get());
+    if row.version != row.index.as_version() {
+        value.put_u8(HAS_VERSION);
+        value.put_u64(row.version.get());
+    }
     let mut put_plain = |tag, actual: Version| {
         value.put_u8(tag);
         value.put_u64(actual.get());
@@ -179,8 +203,9 @@ pub fn decode_id(value: &[u8]) -> Result<EntryId, Malformed> {
     split_id(value).filter(|(_, rest)| rest.is_empty()).map(|(id, _)| id).ok_or(Malformed("an entry's id"))
 }
 
-pub(crate) fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
-    let numbers = [id.epoch.counter(), id.epoch.node().get(), id.version.get()];
+/// An epoch with an index or a version.
+pub(crate) fn id_bytes(epoch: Epoch, number: u64) -> [u8; ID_LENGTH] {
+    let numbers = [epoch.counter(), epoch.node().get(), number];
     let mut bytes = [0; ID_LENGTH];
     for (bytes, number) in bytes.chunks_exact_mut(NUMBER).zip(numbers) {
         bytes.copy_from_slice(&number.to_be_bytes());
@@ -188,10 +213,14 @@ pub(crate) fn id_bytes(id: EntryId) -> [u8; ID_LENGTH] {
     bytes
 }
 
-fn split_id(mut bytes: &[u8]) -> Option<(EntryId, &[u8])> {
+fn split_id(bytes: &[u8]) -> Option<(EntryId, &[u8])> {
+    split_numbers(bytes).map(|(epoch, index, rest)| (EntryId::new(epoch, LogIndex::new(index)), rest))
+}
+
+/// The inverse of [`id_bytes`], with the bytes that follow.
+fn split_numbers(mut bytes: &[u8]) -> Option<(Epoch, u64, &[u8])> {
     let epoch = Epoch::new(take(&mut bytes)?, NodeId::new(take(&mut bytes)?));
-    let version = Version::new(take(&mut bytes)?);
-    Some((EntryId::new(epoch, version), bytes))
+    Some((epoch, take(&mut bytes)?, bytes))
 }
 
 /// Takes a number from the front; `None` if there are too few bytes.

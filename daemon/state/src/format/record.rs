@@ -11,9 +11,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_protocol::{EntryId, LeaseId, Version};
+use quorumkv_protocol::{LeaseId, Version, WriteId};
 
-use super::{ID_LENGTH, Malformed, NUMBER, id_bytes, split_id, take};
+use super::{ID_LENGTH, Malformed, NUMBER, id_bytes, split_numbers, take};
 use crate::Record;
 
 const MAX_HEADER_LENGTH: usize = ID_LENGTH + 3 * NUMBER;
@@ -38,11 +38,11 @@ pub(super) fn record_length(meta: KeyMeta, value_length: usize) -> usize {
 }
 
 /// The bytes before the value, and their number.
-pub(crate) fn record_header(id: EntryId, meta: KeyMeta) -> ([u8; MAX_HEADER_LENGTH], usize) {
+pub(crate) fn record_header(id: WriteId, meta: KeyMeta) -> ([u8; MAX_HEADER_LENGTH], usize) {
     let mut flags = 0;
     let mut header = [0; MAX_HEADER_LENGTH];
     let mut rest = &mut header[..];
-    rest.put_slice(&id_bytes(id));
+    rest.put_slice(&id_bytes(id.epoch, id.version.get()));
     if has_updates(meta) {
         flags |= HAS_UPDATES;
         rest.put_u64(meta.created.get());
@@ -57,7 +57,7 @@ pub(crate) fn record_header(id: EntryId, meta: KeyMeta) -> ([u8; MAX_HEADER_LENG
     (header, length)
 }
 
-fn decode_header(stored: &[u8]) -> Option<(EntryId, KeyMeta)> {
+fn decode_header(stored: &[u8]) -> Option<(WriteId, KeyMeta)> {
     let (id, mut rest) = stored.split_first_chunk::<ID_LENGTH>()?;
     let (mut id, flags) = (*id, id[0] & FLAGS);
     id[0] &= !FLAGS;
@@ -70,7 +70,8 @@ fn decode_header(stored: &[u8]) -> Option<(EntryId, KeyMeta)> {
     }
     // Replicas compare bytes, so a row has only one encoding.
     let is_canonical = flags & RESERVED == 0 && has_updates(meta) == (flags & HAS_UPDATES != 0);
-    is_canonical.then_some((split_id(&id)?.0, meta))
+    let (epoch, version, _) = split_numbers(&id)?;
+    is_canonical.then_some((WriteId::new(epoch, Version::new(version)), meta))
 }
 
 pub(super) fn has_updates(meta: KeyMeta) -> bool {

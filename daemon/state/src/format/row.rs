@@ -13,7 +13,7 @@
 use bytes::{BufMut, Bytes};
 use kvd_storage_engine::Address;
 use quorumkv_protocol::mutation::KeyMeta;
-use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
+use quorumkv_protocol::{Epoch, LeaseId, NodeId, Version, WriteId};
 
 use super::Malformed;
 use super::record::{has_updates, record_length};
@@ -27,7 +27,7 @@ const HAS_LEASE: u8 = 0x04;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct DataRow<V = Bytes> {
     /// The entry that wrote it.
-    pub(crate) id: EntryId,
+    pub(crate) id: WriteId,
     pub(crate) meta: KeyMeta,
     pub(crate) value: StoredValue<V>,
 }
@@ -52,7 +52,7 @@ impl DataRow {
     fn take(stored: &[u8]) -> Option<Self> {
         let (&flags, mut rest) = stored.split_first().filter(|(flags, _)| **flags < 2 * HAS_LEASE)?;
         let mut number = || take_varint(&mut rest);
-        let id = EntryId::new(Epoch::new(number()?, NodeId::new(number()?)), Version::new(number()?));
+        let id = WriteId::new(Epoch::new(number()?, NodeId::new(number()?)), Version::new(number()?));
         let mut meta = KeyMeta::default();
         if flags & HAS_UPDATES != 0 {
             (meta.created, meta.updates) =

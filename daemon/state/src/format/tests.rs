@@ -1,10 +1,10 @@
 use bytes::Bytes;
 use kvd_storage_engine::Address;
-use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::history::Retention;
 use quorumkv_protocol::lease::LeasePhase;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::mutation::KeyMeta;
+use quorumkv_protocol::{LeaseId, WriteId};
 
 use super::*;
 use crate::Record;
@@ -13,19 +13,22 @@ use crate::tests::encoded::{change_value, record_value, stored_row};
 
 #[test]
 fn the_format_is_stable() {
-    let id = EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(3));
+    let id = WriteId::new(Epoch::new(1, NodeId::new(2)), Version::new(3));
     let bytes = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03value";
     assert_eq!(record_value(id, KeyMeta::default(), b"value"), bytes);
     let record = decode_record(Bytes::from_static(bytes)).expect("a record");
     assert_eq!(record, Record::new(id, Bytes::from_static(b"value")));
-    assert_eq!(decode_id(&id_bytes(id)), Ok(id));
+    let id = EntryId::new(id.epoch, LogIndex::new(3));
+    assert_eq!(decode_id(&id_bytes(id.epoch, 3)), Ok(id));
 
     let request = RequestId { client: ClientId::new(4), sequence: 5 };
-    let row = |outcome| Row { request, floor: 6, version: Version::new(7), outcome };
+    let row = |outcome| Row { request, floor: 6, index: LogIndex::new(7), version: Version::new(7), outcome };
     let mismatch = row(Outcome::Mismatch { actual: Version::new(8) });
     assert_eq!(request_key(request).to_vec(), b"r\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05");
     assert_eq!(row_value(&mismatch).to_vec(), b"\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07\x02\0\0\0\0\0\0\0\x08");
-    for row in [row(Outcome::Applied), row(Outcome::NotFound), mismatch] {
+    let counted = Row { version: Version::new(2), ..row(Outcome::Applied) };
+    assert_eq!(row_value(&counted)[16..26], *b"\xff\0\0\0\0\0\0\0\x02\0");
+    for row in [row(Outcome::Applied), row(Outcome::NotFound), mismatch, counted] {
         let decoded = MetaRow::decode(&request_key(request), &row_value(&row));
         assert_eq!(decoded, Ok(MetaRow::Result(row)));
     }
@@ -37,11 +40,12 @@ fn the_format_is_stable() {
     assert_eq!(row, Ok(MetaRow::Configuration(configuration)));
     let horizon = Version::new(9);
     assert_eq!(MetaRow::decode(HORIZON, b"\0\0\0\0\0\0\0\x09"), Ok(MetaRow::Horizon(horizon)));
+    assert_eq!(MetaRow::decode(b"v", b"\0\0\0\0\0\0\0\x09"), Ok(MetaRow::Version(horizon)));
 }
 
 #[test]
 fn other_bytes_are_refused() {
-    let id = EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(3));
+    let id = WriteId::new(Epoch::new(1, NodeId::new(2)), Version::new(3));
     assert!(decode_id(&record_value(id, KeyMeta::default(), b"x")).is_err());
     assert!(decode_record(Bytes::from_static(&[0; ID_LENGTH - 1])).is_err());
     let key = request_key(RequestId { client: ClientId::new(4), sequence: 5 });
@@ -67,7 +71,7 @@ fn other_bytes_are_refused() {
 #[test]
 fn the_rows_of_format_4_are_stable() {
     let numbers = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|number| number.to_be_bytes()));
-    let (id, lease) = (EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(3)), LeaseId::new(7));
+    let (id, lease) = (WriteId::new(Epoch::new(1, NodeId::new(2)), Version::new(3)), LeaseId::new(7));
     let meta = KeyMeta { created: Version::new(2), updates: 5, lease: Some(lease) };
     assert_eq!(
         *record_value(id, meta, b"v"),
@@ -103,7 +107,7 @@ fn the_longest_tracked_key_fits_in_past() {
 
 #[test]
 fn the_rows_of_format_6_are_stable() {
-    let id = EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(300));
+    let id = WriteId::new(Epoch::new(1, NodeId::new(2)), Version::new(300));
     let (plain, lease) = (KeyMeta::default(), Some(LeaseId::new(7)));
     let updated = KeyMeta { created: Version::new(296), updates: 5, lease: None };
     let inline = || StoredValue::Inline(Bytes::from("v"));
@@ -144,7 +148,7 @@ fn malformed_rows_are_refused() {
 
 #[test]
 fn the_note_is_stable() {
-    let (id, mut ledger) = (EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(9)), Ledger::default());
+    let (id, mut ledger) = (EntryId::new(Epoch::new(1, NodeId::new(2)), LogIndex::new(9)), Ledger::default());
     for version in [4, 5, 7] {
         ledger.add(Version::new(version), 400);
     }

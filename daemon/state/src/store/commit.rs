@@ -6,13 +6,14 @@ use kvd_storage_engine::{self as tables, Access, Edit};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::RowChange;
 use quorumkv_protocol::history::ClusterSettings;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, Version};
 
 use super::{REQUESTS_INTACT, RowWriter, Store};
 use crate::batch::Batch;
 use crate::error::ApplyError;
 use crate::format::{self, DATA, DataRow, META, PAST};
 use crate::ledger::Ledger;
+use crate::position::Position;
 use crate::recent::Recent;
 
 impl Store {
@@ -20,16 +21,16 @@ impl Store {
     pub(crate) fn seal_batch(&self) {
         // Nothing is applied while this lock is held, so the tables match the end of the batch.
         let requests = self.requests.read().expect(REQUESTS_INTACT);
-        let before = self.read_recent().open().before.version;
+        let before = self.read_recent().open().before.applied.index;
         let results = requests.rows_after(before).collect();
         self.write_recent().seal(results, self.has_ranges());
     }
 
-    /// Moves batches into the database until that has the entries up to a version, or all applied ones. After an error,
+    /// Moves batches into the database until that has the entries up to an index, or all applied ones. After an error,
     /// the remaining entries are still in the write buffer.
-    pub(crate) fn move_upto(&self, upto: Version) -> Result<(), ApplyError> {
+    pub(crate) fn move_upto(&self, upto: LogIndex) -> Result<(), ApplyError> {
         let _one_at_a_time = self.moving();
-        while self.stored().version < upto {
+        while self.stored().index < upto {
             if self.read_recent().sealed_count() == 0 {
                 self.seal_batch();
             }
@@ -79,7 +80,7 @@ impl Store {
             ledger.add(id.version, change.size());
         }
         change_meta(&mut out.edit, batch);
-        Ok(self.write(out.edit, batch.applied, ledger)?)
+        Ok(self.write(out.edit, batch.end.applied, ledger)?)
     }
 
     /// The compaction mark in the database. A newer one in the write buffer does not count: snapshots are taken from the
@@ -118,15 +119,16 @@ impl Store {
     }
 
     /// The database has the state after this entry, and nothing is buffered.
-    pub(crate) fn continue_after(&self, applied: EntryId) {
-        // Damage is left to the reader that looks again.
-        let changed = self.stored_change(self.settings().compacted, applied.version).ok();
-        let mut recent = self.write_recent();
-        *recent = Recent::after(applied, recent.settings()).with_last_change(changed);
+    pub(crate) fn continue_after(&self, applied: EntryId) -> Result<(), ApplyError> {
+        let settings = self.settings();
+        let position = Position::stored::<ApplyError>(&self.database.snapshot(), applied, &settings)?;
+        *self.write_recent() = Recent::after(position, settings);
+        Ok(())
     }
 }
 
-/// Adds leases, the results of requests, users and roles, the settings and the configuration to an edit.
+/// Adds leases, the results of requests, users and roles, the settings, the version and the configuration to an
+/// edit.
 fn change_meta(edit: &mut Edit, batch: &Batch) {
     for (id, lease) in batch.leases() {
         match lease {
@@ -154,6 +156,10 @@ fn change_meta(edit: &mut Edit, batch: &Batch) {
         settings if settings == batch.settings_before => {}
         settings if settings == ClusterSettings::default() => edit.delete(META, format::SETTINGS),
         settings => edit.put(META, format::SETTINGS, &format::settings_value(settings)),
+    }
+    // Until then, members of the earlier release must be able to read a snapshot.
+    if batch.settings.counts_versions() {
+        edit.put(META, format::COUNTER, &batch.end.version.get().to_be_bytes());
     }
     if let Some(configuration) = &batch.configuration {
         edit.put(META, format::CONFIGURATION, &format::configuration_value(configuration));

@@ -27,6 +27,7 @@ use crate::error::{ApplyError, OpenStateError};
 use crate::format::{self, META, Malformed, MetaRow};
 use crate::leases::LeaseTable;
 use crate::ledger::Ledger;
+use crate::position::Position;
 use crate::recent::{Fill, Recent};
 use crate::reclaim::Pacer;
 use crate::row_cache::RowCache;
@@ -97,14 +98,14 @@ impl Store {
         }
         let (applied, ledger) = format::split_note(snapshot.note())?;
         *store.ledger.lock() = Ledger::decode(ledger)?;
-        store.continue_after(applied);
+        store.continue_after(applied)?;
         store.measure();
         Ok(store)
     }
 
     fn new(database: Database, directory: Directory, options: Options) -> Self {
         Self {
-            recent: RwLock::new(Recent::after(EntryId::ZERO, ClusterSettings::default())),
+            recent: RwLock::new(Recent::after(Position::START, ClusterSettings::default())),
             rows: RowCache::new(options.cache_bytes - options.block_cache_bytes()),
             fits_cache: AtomicBool::new(true),
             options,
@@ -124,7 +125,15 @@ impl Store {
     }
 
     pub(crate) fn applied(&self) -> EntryId {
-        self.read_recent().applied()
+        self.position().applied
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        self.read_recent().position()
+    }
+
+    pub(crate) fn horizon(&self) -> Version {
+        self.requests.read().expect(REQUESTS_INTACT).horizon()
     }
 
     pub(crate) fn configuration(&self) -> Configuration {
@@ -216,7 +225,7 @@ impl Store {
 
     /// The last entry that the database certainly has.
     pub(crate) fn stored(&self) -> EntryId {
-        self.read_recent().oldest().before
+        self.read_recent().oldest().before.applied
     }
 
     /// The approximate bytes of applied entries that the database lacks; `None` if it has all of them.
@@ -267,8 +276,10 @@ impl Store {
             MetaRow::Access(row) => self.loaded_access.lock().push(*row),
             MetaRow::Configuration(configuration) => self.set_configuration(configuration),
             MetaRow::Horizon(horizon) => self.write_requests().restore_horizon(horizon),
+            // It is read with the last applied entry.
+            MetaRow::Version(_) => {}
             MetaRow::Lease(lease) => self.write_leases().put(lease),
-            MetaRow::Settings(settings) => *self.write_recent() = Recent::after(EntryId::ZERO, settings),
+            MetaRow::Settings(settings) => *self.write_recent() = Recent::after(Position::START, settings),
             MetaRow::Result(row) => {
                 self.write_requests().restore_row(row).map_err(|_| Malformed("the table of requests"))?;
             }

@@ -44,7 +44,7 @@ impl Store {
     ) -> Result<(Row, Version), ReadError> {
         loop {
             let recent = self.read_recent();
-            let (applied, moves) = (recent.applied().version, recent.moves());
+            let (applied, moves) = (recent.position().version, recent.moves());
             let buffered = recent.get(key).map(|change| Row::buffered(change, need));
             if let Some(row) = buffered.or_else(|| self.rows.get(key, need)) {
                 return Ok((row, applied));
@@ -57,7 +57,7 @@ impl Store {
             let recent = self.read_recent();
             if recent.moves() == moves && recent.get(key).is_none() {
                 self.rows.insert(key, row.clone(), pin.clone());
-                return Ok((row, recent.applied().version));
+                return Ok((row, recent.position().version));
             }
         }
     }
@@ -89,7 +89,7 @@ impl Store {
     /// Prepares a batch for ranges. Its keys are sorted once, while entries continue to be applied.
     pub(crate) fn sort_keys(&self, handle: &BatchHandle) {
         *self.last_range.lock() = Some(Instant::now());
-        if let (Some(keys), upto) = self.with_batch(handle, |batch| (batch.unsorted_keys(), batch.applied)) {
+        if let (Some(keys), upto) = self.with_batch(handle, |batch| (batch.unsorted_keys(), batch.end)) {
             let keys = BTreeSet::from_iter(keys);
             self.with_batch(handle, |batch| batch.set_order(keys, upto.version));
         }

@@ -28,7 +28,7 @@ fn applied_entries_are_there_and_survive_a_restart() {
     let state = open(dir.path());
     for batch in entries(1..=1000).chunks(37) {
         state.apply(batch).expect("apply");
-        Model::at(state.applied().version.get()).check(&state);
+        Model::at(state.applied().index.get()).check(&state);
     }
     state.apply::<Entry>(&[]).expect("applying nothing is nothing");
     assert_eq!(state.persist().expect("persist"), id_at(1000));
@@ -87,7 +87,7 @@ fn what_is_replaced_again_and_again_is_moved_in_the_end() {
         let effects = vec![put("one", vec![b'v'; 100])];
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
     }
-    let applied = state.store().stored().version.get();
+    let applied = state.store().stored().index.get();
     assert!((500..1000).contains(&applied), "{applied} of 1000 are in the database");
 }
 
@@ -102,7 +102,7 @@ fn a_copy_taken_at_any_moment_is_consistent() {
         copy(&dir.path().join("state"), &copied);
         let copied = open(&copied);
         assert!([durable, state.applied()].contains(&copied.applied()));
-        Model::at(copied.applied().version.get()).check(&copied);
+        Model::at(copied.applied().index.get()).check(&copied);
     }
 }
 
@@ -154,7 +154,7 @@ fn keys_and_values_may_be_as_large_as_the_limits() {
     let dir = tempdir().expect("a directory");
     let key = Bytes::from(vec![0xff; MAX_KEY_LENGTH]);
     let value = Bytes::from(Vec::from_iter((0..8 << 20).map(|i| (i % 251) as u8)));
-    let expected = Some(Record::new(id_at(1), value.clone()));
+    let expected = Some(Record::new(written_by(id_at(1)), value.clone()));
     let state = open(dir.path());
     state.apply(&[write_entry(1, vec![put(key.clone(), value)], Outcome::Applied)]).expect("apply");
     apply_and_move(&state, &[write_entry(2, vec![put("small", "")], Outcome::Applied)]);
@@ -163,7 +163,7 @@ fn keys_and_values_may_be_as_large_as_the_limits() {
     drop(state);
     let state = open(dir.path());
     assert_eq!(state.get(&key).expect("get"), expected);
-    assert_eq!(state.get(b"small").expect("get"), Some(Record::new(id_at(2), Bytes::new())));
+    assert_eq!(state.get(b"small").expect("get"), Some(Record::new(written_by(id_at(2)), Bytes::new())));
     let page = state.view().expect("view").scan(&key, None, 10, 1).expect("scan");
     assert_eq!(page.items.into_iter().map(|(_, record)| record).next(), expected);
     // Further entries make merges copy the large key.

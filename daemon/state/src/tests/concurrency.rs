@@ -24,8 +24,9 @@ fn a_view_never_shows_a_part_of_a_batch() {
             let mut views = 0;
             while !is_done.load(Ordering::Relaxed) {
                 let view = state.view().expect("view");
-                let id = |key: &[u8]| view.get(key).expect("get").map_or(EntryId::ZERO, |record| record.id);
-                assert_eq!((id(b"a-first"), id(b"z-last")), (view.applied(), view.applied()));
+                let id = |key: &[u8]| view.get(key).expect("get").map(|record| record.id);
+                let last = (view.applied() != EntryId::ZERO).then(|| written_by(view.applied()));
+                assert_eq!((id(b"a-first"), id(b"z-last")), (last, last));
                 views += 1;
             }
             views
@@ -33,7 +34,7 @@ fn a_view_never_shows_a_part_of_a_batch() {
         for batch in Vec::from_iter(1..=LAST).chunks(40) {
             state.apply(&Vec::from_iter(batch.iter().copied().map(broad_entry))).expect("apply");
             let last = state.get(b"z-last").expect("get");
-            assert_eq!(last.map(|record| record.id), Some(state.applied()));
+            assert_eq!(last.map(|record| record.id), Some(written_by(state.applied())));
         }
         is_done.store(true, Ordering::Relaxed);
         assert!(reader.join().expect("the reader's findings") > 0);

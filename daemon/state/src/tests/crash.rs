@@ -13,10 +13,10 @@ const DIRECTORY: &str = "KVD_TEST_STATE_DIRECTORY";
 fn apply_until_killed(dir: &Path) {
     let state = open(dir);
     loop {
-        let next = state.applied().version.get() + 1;
+        let next = state.applied().index.get() + 1;
         state.apply(&entries(next..=next + next % 50)).expect("apply");
         if next.is_multiple_of(7) {
-            println!("persisted {}", state.persist().expect("persist").version);
+            println!("persisted {}", state.persist().expect("persist").index);
         }
     }
 }
@@ -42,8 +42,8 @@ fn a_killed_process_loses_nothing_that_was_persisted_and_leaves_nothing_half_don
         child.kill().expect("kill it");
         child.wait().expect("it is dead");
         let state = open(dir.path());
-        assert!(state.applied().version.get() >= seen, "a checkpoint was lost");
-        Model::at(state.applied().version.get()).check(&state);
+        assert!(state.applied().index.get() >= seen, "a checkpoint was lost");
+        Model::at(state.applied().index.get()).check(&state);
     }
 }
 

@@ -1,11 +1,11 @@
 //! Rows as bytes. The product encodes them into buffers that it reuses.
 
-use quorumkv_protocol::EntryId;
+use quorumkv_protocol::WriteId;
 use quorumkv_protocol::mutation::KeyMeta;
 
 use crate::format::{ChangeRow, DataRow, record_header};
 
-pub(crate) fn record_value(id: EntryId, meta: KeyMeta, value: &[u8]) -> Vec<u8> {
+pub(crate) fn record_value(id: WriteId, meta: KeyMeta, value: &[u8]) -> Vec<u8> {
     let (header, length) = record_header(id, meta);
     [&header[..length], value].concat()
 }

@@ -6,7 +6,7 @@ use quorumkv_fuzzing::{Case, Counting, fuzz, peak_of};
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{KeyMeta, Outcome};
-use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LeaseId, LogIndex, NodeId, Version, WriteId};
 use quorumkv_replica::requests::Row;
 
 use super::access::user_row;
@@ -17,12 +17,13 @@ use crate::format::{self, ChangeId, ChangeRow, DataRow, MetaRow, StoredValue};
 use crate::ledger::Ledger;
 use crate::snapshot::{self, Table};
 use crate::state_dir::{InvalidCurrent, current_text, parse_current};
+use crate::tests::written_by;
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
 fn id() -> EntryId {
-    EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(9))
+    EntryId::new(Epoch::new(1, NodeId::new(2)), LogIndex::new(9))
 }
 
 /// Key and value of a row of each kind.
@@ -32,9 +33,10 @@ fn meta_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         (format::CONFIGURATION.to_vec(), format::configuration_value(&configuration_at(7)).to_vec()),
         (format::HORIZON.to_vec(), 9_u64.to_be_bytes().to_vec()),
     ];
-    for outcome in outcomes {
+    rows.push(stored(&MetaRow::Version(Version::new(5))));
+    for (outcome, version) in outcomes.into_iter().zip([7, 7, 5].map(Version::new)) {
         let request = request_at(5);
-        let row = Row { request, floor: 6, version: Version::new(7), outcome };
+        let row = Row { request, floor: 6, index: LogIndex::new(7), version, outcome };
         rows.push((format::request_key(request).to_vec(), format::row_value(&row).to_vec()));
     }
     for history in [None, Some(Retention::default())] {
@@ -67,6 +69,7 @@ fn stored(row: &MetaRow) -> (Vec<u8>, Vec<u8>) {
             (format::CONFIGURATION.to_vec(), format::configuration_value(configuration).to_vec())
         }
         MetaRow::Horizon(horizon) => (format::HORIZON.to_vec(), horizon.get().to_be_bytes().to_vec()),
+        MetaRow::Version(version) => (format::COUNTER.to_vec(), version.get().to_be_bytes().to_vec()),
         MetaRow::Lease(lease) => (format::lease_key(lease.id).to_vec(), format::lease_value(*lease).to_vec()),
         MetaRow::Settings(settings) => {
             (format::SETTINGS.to_vec(), format::settings_value(*settings).to_vec())
@@ -92,7 +95,8 @@ fn meta_row() {
 
 #[test]
 fn record() {
-    let rows = |meta| [record_value(id(), meta, b""), record_value(id(), meta, b"value")];
+    let rows =
+        |meta| [record_value(written_by(id()), meta, b""), record_value(written_by(id()), meta, b"value")];
     fuzz!(metas().into_iter().flat_map(rows).collect(), |case: &mut Case| {
         let Ok(record) = format::decode_record(Bytes::copy_from_slice(&case.bytes)) else { return };
         assert_eq!(record_value(record.id, record.meta, &record.value), case.bytes);
@@ -108,7 +112,7 @@ fn data_row() {
     let logged = |ordinal, length| StoredValue::Logged { address: Address { ordinal, length }, checksum: 5 };
     let rows = |meta| {
         let values = [StoredValue::Inline("value".into()), logged(1, 300), logged(u64::MAX, u32::MAX)];
-        values.map(|value| stored_row(&DataRow { id: id(), meta, value }))
+        values.map(|value| stored_row(&DataRow { id: written_by(id()), meta, value }))
     };
     fuzz!(metas().into_iter().flat_map(rows).collect(), |case: &mut Case| {
         let (row, taken) = peak_of(|| DataRow::decode(&case.bytes));
@@ -123,7 +127,11 @@ fn data_row() {
 /// A row in the temporary file of an export: that of the data unless it is a delete, the key, and its length.
 #[test]
 fn key_version() {
-    let put = stored_row(&DataRow { id: id(), meta: metas()[3], value: StoredValue::Inline("value".into()) });
+    let put = stored_row(&DataRow {
+        id: written_by(id()),
+        meta: metas()[3],
+        value: StoredValue::Inline("value".into()),
+    });
     fuzz!(vec![[&put[..], b"key\0\x03"].concat(), b"key\0\x03".to_vec()], |case: &mut Case| {
         let Some(version) = KeyVersion::decode(&case.bytes) else { return };
         let mut again = Vec::new();
@@ -146,7 +154,10 @@ fn note() {
         let Ok(mut ledger) = Ledger::decode(ledger) else { return };
         assert_eq!(format::note(applied, &ledger), case.bytes);
         let total = ledger.bytes_from(Version::ZERO);
-        assert_eq!(ledger.compact(applied.version) + ledger.bytes_from(applied.version), total);
+        assert_eq!(
+            ledger.compact(applied.index.as_version()) + ledger.bytes_from(applied.index.as_version()),
+            total
+        );
     });
 }
 
@@ -170,15 +181,17 @@ fn history_row() {
             ledger.as_ref().map(|ledger| ledger.encode().into()),
         ];
         assert!(again.iter().flatten().all(|again| **again == *bytes), "accepted a form that is not stored");
-        assert!(ledger.is_none_or(|ledger| ledger.start_within(id().version, 100) >= id().version));
+        assert!(ledger.is_none_or(
+            |ledger| ledger.start_within(id().index.as_version(), 100) >= id().index.as_version()
+        ));
     });
 }
 
 #[test]
 fn entry_id() {
-    fuzz!(vec![format::id_bytes(id()).to_vec()], |case: &mut Case| {
+    fuzz!(vec![format::id_bytes(id().epoch, id().index.get()).to_vec()], |case: &mut Case| {
         if let Ok(id) = format::decode_id(&case.bytes) {
-            assert_eq!(format::id_bytes(id)[..], case.bytes);
+            assert_eq!(format::id_bytes(id.epoch, id.index.get())[..], case.bytes);
         }
     });
 }
@@ -207,14 +220,14 @@ fn chunk_row(keyspace: u8, key: &[u8], value: &[u8]) -> Vec<u8> {
 #[test]
 fn snapshot_chunk() {
     let data = |key: &str, value: &str| {
-        chunk_row(0, key.as_bytes(), &record_value(id(), metas()[3], value.as_bytes()))
+        chunk_row(0, key.as_bytes(), &record_value(written_by(id()), metas()[3], value.as_bytes()))
     };
     let meta: Vec<_> = meta_rows().iter().map(|(key, value)| chunk_row(1, key, value)).collect();
-    let old = record_value(EntryId::new(id().epoch, Version::new(5)), metas()[1], b"old");
-    let past = chunk_row(2, &format::past_key(b"k\0", id().version), &old);
+    let old = record_value(WriteId::new(id().epoch, Version::new(5)), metas()[1], b"old");
+    let past = chunk_row(2, &format::past_key(b"k\0", id().index.as_version()), &old);
     let change = change_value(&ChangeRow::new("k\0", old.len()));
     let samples = vec![
-        [past, chunk_row(3, &ChangeId::first_of(id().version).encode(), &change)].concat(),
+        [past, chunk_row(3, &ChangeId::first_of(id().index.as_version()).encode(), &change)].concat(),
         [data("a", "1"), data("key", "a longer value"), data("z", "")].concat(),
         meta.concat(),
         [data("a", "1"), meta[2].clone()].concat(),

@@ -43,14 +43,14 @@ pub(super) fn restore(from: &State, to: &State) {
 }
 
 fn next_entry(state: &State, effects: Vec<Effect>, controls: Vec<Control>) -> Version {
-    let entry = entry_of(state.applied().version.get() + 1, effects, controls);
+    let entry = entry_of(state.applied().index.get() + 1, effects, controls);
     state.apply(&[entry]).expect("apply");
-    state.applied().version
+    state.version()
 }
 
 /// Turns history on or off, or compacts all of it.
 fn start_history(state: &State, is_on: bool) {
-    let (history, compacted) = (is_on.then(Retention::default), state.applied().version.next());
+    let (history, compacted) = (is_on.then(Retention::default), state.applied().index.next().as_version());
     next_entry(
         state,
         Vec::new(),
@@ -67,9 +67,9 @@ fn run_model((seed, cache_bytes): (u64, u64)) {
     let model = Versions::random(1500, random);
     let [mut state, lazy, restored] = ["state", "lazy", "restored"].map(|name| open(&dir.path().join(name)));
     let mut readers = Vec::new();
-    while !model.between(state.applied().version, Version::new(u64::MAX)).is_empty() {
-        let upto = Version::new(state.applied().version.get() + random.u64(1..20));
-        let missing = |state: &State| model.between(state.applied().version, upto);
+    while !model.between(state.applied().index, LogIndex::new(u64::MAX)).is_empty() {
+        let upto = LogIndex::new(state.applied().index.get() + random.u64(1..20));
+        let missing = |state: &State| model.between(state.applied().index, upto);
         match random.u8(..50) {
             0 => {
                 readers.clear();
@@ -94,7 +94,7 @@ fn run_model((seed, cache_bytes): (u64, u64)) {
             34..40 => readers.clear(),
             40..44 => state.store().seal_batch(),
             44..46 if state.seal() => {
-                let sealed = state.applied().version;
+                let sealed = state.applied().index;
                 state.gather(missing(&state));
                 model.check(&state.view_at(sealed).expect("move").expect("it was sealed"), random);
             }
@@ -201,7 +201,7 @@ fn a_replaced_large_value_is_kept_until_it_is_compacted() {
     assert_eq!(old(state.reader().at(first)).as_ref(), Ok(&values[0]));
 
     start_history(&state, true);
-    let compacted = Err(Rejection::Compacted { oldest: state.applied().version });
+    let compacted = Err(Rejection::Compacted { oldest: state.version() });
     state.clean().expect("the grace period begins");
     assert_eq!(old(state.reader().at(first)), compacted);
     assert_eq!(old(state.reader().before(first.next())).as_ref(), Ok(&values[0]));
@@ -275,11 +275,8 @@ fn the_last_change_is_the_same_in_memory_on_disk_after_a_restart_and_in_a_snapsh
     for effects in [vec![], vec![put("a", "1")], vec![], vec![delete("a")], vec![], vec![]] {
         next_entry(&state, effects, Vec::new());
     }
-    let check = |state: &State| {
-        let upto = |version| state.last_change_upto(Version::new(version)).expect("readable").get();
-        assert_eq!([1, 2, 3, 4, 5, 6, 7].map(upto), [1, 1, 3, 3, 5, 5, 5]);
-        assert_eq!(state.last_change(), Some(Version::new(5)));
-    };
+    let check =
+        |state: &State| assert_eq!((state.version().get(), state.position().last_change.get()), (7, 5));
     check(&state);
     state.persist().expect("persist");
     check(&state);
@@ -297,6 +294,25 @@ fn the_last_change_is_the_same_in_memory_on_disk_after_a_restart_and_in_a_snapsh
         );
         restore(&state, &restored);
         prune(&state);
-        assert_eq!([state.last_change(), restored.last_change()], [Some(compacted); 2]);
+        assert_eq!([&state, &restored].map(|state| state.position().last_change), [compacted; 2]);
     }
+}
+
+#[test]
+fn elections_leave_a_new_state_at_the_first_version_also_after_a_restart_and_in_a_snapshot() {
+    let dir = tempdir().expect("a directory");
+    let [state, restored] = ["state", "restored"].map(|name| open(&dir.path().join(name)));
+    let opening = |index| Entry { id: id_at(index), body: Body::Open.into() };
+    state.apply(&[1, 2, 3].map(opening)).expect("apply");
+    state.persist().expect("persist");
+    drop(state);
+    let state = open(&dir.path().join("state"));
+    restore(&state, &restored);
+    assert_eq!([state.version(), restored.version()], [Version::FIRST; 2]);
+
+    // A leader of the earlier release gives each entry a version.
+    start_history(&state, true);
+    state.apply(&[opening(5)]).expect("apply");
+    restore(&state, &restored);
+    assert_eq!([state.version(), restored.version()], [Version::new(5); 2]);
 }

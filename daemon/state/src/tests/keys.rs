@@ -28,7 +28,8 @@ fn keys_are_listed_and_counted_without_reading_the_value_files() {
     assert!(view.scan(b"key-", None, 10, usize::MAX).is_err(), "the values are gone");
 
     let page = view.page((b"key-", None), Values::Omit, 10, 100).expect("keys");
-    let key = |version| (format!("key-{version}").into(), Record::new(id_at(version), Bytes::new()));
+    let key =
+        |version| (format!("key-{version}").into(), Record::new(written_by(id_at(version)), Bytes::new()));
     assert_eq!((page.items, page.more), ([1, 2, 3].map(key).to_vec(), false));
 
     let count = |after, keys, time| view.count(b"key-", after, keys, time).expect("count");

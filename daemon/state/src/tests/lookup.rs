@@ -11,7 +11,7 @@ use super::*;
 use crate::{Need, Pin};
 
 fn write(state: &State, effects: Vec<Effect>) -> EntryId {
-    let entry = write_entry(state.applied().version.get() + 1, effects, Outcome::Applied);
+    let entry = write_entry(state.applied().index.get() + 1, effects, Outcome::Applied);
     state.apply(&[entry]).expect("apply");
     state.persist().expect("persist")
 }
@@ -42,7 +42,7 @@ fn only_a_counted_read_uses_the_disk() {
     let has_used_disk = || operations.swap(0, Ordering::Relaxed) > 0;
     assert!(has_used_disk());
     for (number, key) in keys.iter().enumerate() {
-        let [.., is_resident] = [Need::Metadata, Need::ValueUnless(id), Need::Value]
+        let [.., is_resident] = [Need::Metadata, Need::ValueUnless(written_by(id)), Need::Value]
             .map(|need| state.is_resident(key.as_bytes(), need));
         assert!(!has_used_disk(), "{key}");
         assert_eq!(value(&state, key).is_some(), number % 2 == 0);
@@ -59,7 +59,10 @@ fn written_rows_are_resident_and_follow_later_writes() {
     let dir = tempdir().expect("a directory");
     let state = open_cold(dir.path(), 1 << 20);
     let id = write(&state, vec![put("a", "0"), put("small", "1"), put("large", noise(8 << 10))]);
-    assert!(state.is_resident(b"small", Need::Value) && state.is_resident(b"large", Need::ValueUnless(id)));
+    assert!(
+        state.is_resident(b"small", Need::Value)
+            && state.is_resident(b"large", Need::ValueUnless(written_by(id)))
+    );
     assert!(!state.is_resident(b"large", Need::Value), "large values would displace many rows");
     assert_eq!((value(&state, "small"), state.take_blocking_reads()), (Some("1".into()), 0));
     assert_eq!(
@@ -128,18 +131,22 @@ fn the_checksum_of_a_value_does_not_need_its_file() {
     let values = [("inline", noise(100)), ("compressed", vec![7; 20_000].into()), ("raw", noise(20_000))];
     let id = write(&open(dir.path()), values.iter().map(|(key, value)| put(*key, value.clone())).collect());
     let check = |state: &State, (key, value): &(&str, Bytes)| {
-        assert_eq!(state.checksum(key.as_bytes(), id).expect("read"), Some(crc32c::crc32c(value)), "{key}");
+        assert_eq!(
+            state.checksum(key.as_bytes(), written_by(id)).expect("read"),
+            Some(crc32c::crc32c(value)),
+            "{key}"
+        );
     };
     let state = open(dir.path());
     for pair in &values {
         check(&state, pair);
         assert_eq!(
-            state.checksum(pair.0.as_bytes(), id_at(9)).expect("read"),
+            state.checksum(pair.0.as_bytes(), written_by(id_at(9))).expect("read"),
             None,
             "another entry wrote it"
         );
     }
-    assert_eq!(state.checksum(b"absent", id).expect("read"), None);
+    assert_eq!(state.checksum(b"absent", written_by(id)).expect("read"), None);
     drop(state);
 
     let state = open(dir.path());

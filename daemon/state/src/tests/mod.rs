@@ -32,7 +32,7 @@ use bytes::Bytes;
 use quorumkv_protocol::entry::{Asked, Reconfiguration};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::mutation::{Body, Effect, Entry, Mutation, Outcome};
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LogIndex, NodeId, RequestId, Version, WriteId};
 use quorumkv_replica::requests::Requests;
 
 use crate::reclaim::Pace;
@@ -40,6 +40,11 @@ use crate::{FILE_BYTES, Options, Record, State};
 
 const CLIENTS: u64 = 7;
 const MAX_RESULTS: usize = 20;
+
+/// The identity of the rows that an entry writes if it states no version.
+fn written_by(entry: EntryId) -> WriteId {
+    WriteId::new(entry.epoch, entry.index.as_version())
+}
 
 fn options() -> Options {
     // So small that entries are moved into the database every fifty entries or so.
@@ -91,7 +96,7 @@ fn id_at(version: u64) -> EntryId {
     if version == 0 {
         return EntryId::ZERO;
     }
-    EntryId::new(Epoch::new(1 + version / 100, NodeId::new(9)), Version::new(version))
+    EntryId::new(Epoch::new(1 + version / 100, NodeId::new(9)), LogIndex::new(version))
 }
 
 fn request_at(version: u64) -> RequestId {
@@ -171,13 +176,13 @@ impl Model {
             requests: Requests::with_capacity(MAX_RESULTS),
         };
         for entry in entries(1..=version) {
-            model.requests.apply(&entry);
+            model.requests.apply(&entry, entry.id.index.as_version());
             model.configuration = entry.configuration().cloned().unwrap_or(model.configuration);
             let Body::Write(write) = &*entry.body else { continue };
             for effect in write.effects.clone() {
                 match effect {
                     Effect::Put { key, value, .. } => {
-                        model.records.insert(key, Record::new(entry.id, value));
+                        model.records.insert(key, Record::new(entry.write_id(), value));
                     }
                     Effect::Delete { key } => {
                         model.records.remove(&key);
@@ -201,7 +206,7 @@ impl Model {
         let page = view.scan(b"", None, usize::MAX, usize::MAX).expect("scan");
         assert!(!page.more);
         assert_eq!(page.items, Vec::from_iter(self.records.clone()));
-        for version in 1..=self.applied.version.get() {
+        for version in 1..=self.applied.index.get() {
             for since in [0, version - 1, self.requests.horizon().get()].map(Version::new) {
                 let request = request_at(version);
                 assert_eq!(state.lookup(request, since), self.requests.lookup(request, since), "{request}");

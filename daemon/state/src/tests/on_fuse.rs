@@ -19,7 +19,7 @@ fn key(version: u64) -> String {
 
 /// Puts a new key of a hundred kilobytes with each entry.
 fn put_until(state: &State, last: u64) {
-    for version in state.applied().version.get() + 1..=last {
+    for version in state.applied().index.get() + 1..=last {
         let value = noise(100 << 10);
         state
             .apply(&[write_entry(version, vec![put(key(version), value)], Outcome::Applied)])
@@ -43,7 +43,7 @@ fn tables_from_after_the_last_checkpoint_do_not_show_after_a_power_loss() {
     disk.power_on(Loss::All);
 
     let state = open(disk.path());
-    let applied = state.applied().version.get();
+    let applied = state.applied().index.get();
     assert_eq!(applied, 30);
     let view = state.view().expect("view");
     for version in 1..=60 {
@@ -64,7 +64,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
     put_until(&state, 80);
     let delete_all = |versions: std::ops::RangeInclusive<u64>| {
         for number in versions {
-            let version = state.applied().version.get() + 1;
+            let version = state.applied().index.get() + 1;
             let effects = vec![delete(key(number))];
             state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
         }
@@ -72,7 +72,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
     let check = |first: u64| {
         assert_eq!(
             state.get(key(first).as_bytes()).expect("get").map(|record| record.id),
-            Some(id_at(first))
+            Some(written_by(id_at(first)))
         );
         assert_eq!(state.get(key(first - 1).as_bytes()).expect("get"), None);
         let page = state.view().expect("view").scan(b"key-", None, 1000, usize::MAX).expect("scan");
@@ -93,7 +93,7 @@ fn a_full_disk_stops_neither_reads_nor_deletes_and_is_forgotten_when_it_has_spac
     state.persist().expect("persist");
     drop(state);
     let state = open(disk.path());
-    assert_eq!(state.applied().version.get(), 120);
+    assert_eq!(state.applied().index.get(), 120);
     let page = state.view().expect("view").scan(b"key-", None, 1000, usize::MAX).expect("scan");
     assert_eq!(page.items.len(), 40);
 }
@@ -107,10 +107,10 @@ fn a_move_that_failed_for_lack_of_space_keeps_its_entries_and_is_repeated() {
     state.persist().expect("persist");
     disk.leave_free(0);
     // As if there had been space a moment ago.
-    state.store().move_upto(state.applied().version).expect("nothing to do");
+    state.store().move_upto(state.applied().index).expect("nothing to do");
     put_until(&state, 21);
     state.apply(&entries(22..=22)).expect("apply");
-    let failed = state.store().move_upto(state.applied().version).expect_err("there is no space");
+    let failed = state.store().move_upto(state.applied().index).expect_err("there is no space");
     assert_eq!(failed.cause(), Cause::NoSpace, "{failed}");
     assert!(state.get(key(21).as_bytes()).expect("get").is_some());
     assert!(state.view().expect("view").has_recent());

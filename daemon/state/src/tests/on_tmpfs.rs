@@ -32,7 +32,7 @@ fn half_deleted(volume: &Volume, reserved_parts: u64) -> State {
 /// cleaning is blocked.
 fn assert_only_deletes_need_log_space(state: &State) {
     assert!(state.needs_log_space());
-    state.gather(&[write_entry(state.applied().version.get() + 1, vec![put("key", "")], Outcome::Applied)]);
+    state.gather(&[write_entry(state.applied().index.get() + 1, vec![put("key", "")], Outcome::Applied)]);
     state.persist().expect("persist");
     reclaim(state);
     assert!(!state.needs_log_space());
@@ -78,7 +78,7 @@ fn the_log_is_asked_for_space_while_a_delete_cannot_be_stored() {
     let state = half_deleted(&volume, 0);
     volume.take_all_bytes().expect("fill");
     assert!(state.disk_status(1).expect("measure").shortage.is_some() && !state.needs_log_space());
-    let version = state.applied().version.get() + 1;
+    let version = state.applied().index.get() + 1;
     state.apply(&[write_entry(version, vec![delete("key-01")], Outcome::Applied)]).expect("apply");
     assert!(state.persist().is_err() && state.needs_log_space());
     fs::remove_file(volume.path().join("other")).expect("remove");
@@ -95,7 +95,7 @@ fn a_file_with_one_live_value_is_emptied_in_less_space_than_a_whole_step() {
     let deletes = (0..VALUES)
         .filter(|number| number % VALUES_PER_FILE != 1)
         .map(|number| delete(format!("key-{number:02}")));
-    let version = state.applied().version.get() + 1;
+    let version = state.applied().index.get() + 1;
     state.apply(&[write_entry(version, deletes.collect(), Outcome::Applied)]).expect("apply");
     state.persist().expect("persist");
     fs::write(&spare, vec![1; 9 << 19]).expect("write");

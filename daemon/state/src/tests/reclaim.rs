@@ -55,7 +55,7 @@ impl Bench {
         };
         let effects: Vec<Effect> = numbers.into_iter().map(effect).collect();
         for effects in effects.chunks(200) {
-            let version = self.state.applied().version.get() + 1;
+            let version = self.state.applied().index.get() + 1;
             self.state.gather(&[write_entry(version, effects.to_vec(), Outcome::Applied)]);
         }
         self.state.persist().expect("persist");

@@ -9,7 +9,7 @@ use super::*;
 
 /// Applies a put in memory, and returns a handle to the memory of its entry.
 fn gather_put(state: &State, value: Bytes) -> Bytes {
-    let entry = entry_of(state.applied().version.get() + 1, vec![put("key", value)], Vec::new());
+    let entry = entry_of(state.applied().index.get() + 1, vec![put("key", value)], Vec::new());
     let frame = entry.body.bytes().clone();
     let _ = state.gather(&[entry]);
     frame

@@ -12,7 +12,7 @@ fn queue(number: u64) -> String {
 
 /// Applies one entry with all of these effects, without maintenance, which would drop tombstones.
 fn apply(state: &State, effects: Vec<Effect>) {
-    let version = state.applied().version.get() + 1;
+    let version = state.applied().index.get() + 1;
     state.gather(&[write_entry(version, effects, Outcome::Applied)]);
     state.persist().expect("persist");
 }

@@ -18,7 +18,7 @@ fn value_at(version: u64) -> Vec<u8> {
 
 /// Puts a value with each entry, under one of so many keys.
 fn put_until(state: &State, last: u64, keys: u64) {
-    for version in state.applied().version.get() + 1..=last {
+    for version in state.applied().index.get() + 1..=last {
         let effects = vec![put(format!("key-{}", version % keys), value_at(version))];
         state.apply(&[write_entry(version, effects, Outcome::Applied)]).expect("apply");
     }
@@ -26,11 +26,11 @@ fn put_until(state: &State, last: u64, keys: u64) {
 
 /// Every key has the value of its last entry.
 fn check(state: &State, keys: u64) {
-    let last = state.applied().version.get();
+    let last = state.applied().index.get();
     let view = state.view().expect("view");
     for version in last.saturating_sub(keys) + 1..=last {
         let key = format!("key-{}", version % keys);
-        let expected = Record::new(id_at(version), value_at(version).into());
+        let expected = Record::new(written_by(id_at(version)), value_at(version).into());
         assert_eq!(state.get(key.as_bytes()).expect("get"), Some(expected.clone()), "{key}");
         assert_eq!(view.get(key.as_bytes()).expect("get"), Some(expected), "{key}");
     }
@@ -55,7 +55,7 @@ fn replaced_values_do_not_fill_the_disk_and_views_keep_what_they_show() {
     for version in 1..=KEYS {
         let key = format!("key-{}", version % KEYS);
         let record = before.get(key.as_bytes()).expect("get").expect("it was there");
-        assert_eq!(record, Record::new(id_at(version), value_at(version).into()));
+        assert_eq!(record, Record::new(written_by(id_at(version)), value_at(version).into()));
     }
     drop(before);
     check(&state, KEYS);
@@ -165,7 +165,7 @@ mod on_fuse {
         }
         drop(state);
         let state = open(disk.path());
-        assert_eq!(state.applied().version.get(), 110);
+        assert_eq!(state.applied().index.get(), 110);
         check(&state, KEYS);
     }
 
@@ -183,7 +183,7 @@ mod on_fuse {
             drop(state);
             disk.power_on(loss);
             let state = open(disk.path());
-            last = state.applied().version.get();
+            last = state.applied().index.get();
             check(&state, KEYS);
             assert_eq!(state.find_damage().expect("it can be read"), None);
         }

@@ -12,6 +12,8 @@ use quorumkv_protocol::watch::Event;
 use quorumkv_protocol::{LeaseId, Rejection};
 
 use super::*;
+use quorumkv_protocol::hello::COUNTED_VERSIONS;
+
 use crate::View;
 
 const LEASES: [LeaseId; 3] = [LeaseId::new(0), LeaseId::new(7), LeaseId::new(u64::MAX)];
@@ -19,6 +21,7 @@ const LEASES: [LeaseId; 3] = [LeaseId::new(0), LeaseId::new(7), LeaseId::new(u64
 /// The state after one entry.
 #[derive(Clone, Default)]
 struct Moment {
+    version: Version,
     keys: BTreeMap<Bytes, KeyValue>,
     leases: BTreeMap<LeaseId, Lease>,
     settings: ClusterSettings,
@@ -27,7 +30,7 @@ struct Moment {
 
 pub(super) struct Versions {
     pub(super) log: Vec<Entry>,
-    /// By version, from zero.
+    /// By index, from zero.
     moments: Vec<Moment>,
 }
 
@@ -50,13 +53,24 @@ fn any_span(random: &mut Rng) -> Span {
 }
 
 pub(super) fn entry_of(version: u64, effects: Vec<Effect>, controls: Vec<Control>) -> Entry {
-    let mutation = Mutation { completion: None, effects: effects.into(), controls };
+    let mutation = Mutation { effects: effects.into(), controls, ..Mutation::default() };
     Entry { id: id_at(version), body: Body::Write(mutation).into() }
 }
 
 impl Moment {
-    fn any_changes(&self, version: u64, random: &mut Rng) -> (Vec<Effect>, Vec<Control>) {
-        let settings = ClusterSettings { protocol: 4, ..self.settings };
+    fn any_entry(&self, index: u64, is_changeover: bool, random: &mut Rng) -> Entry {
+        let upgrade = Control::Settings(ClusterSettings { protocol: COUNTED_VERSIONS, ..self.settings });
+        let (effects, controls) =
+            if is_changeover { (Vec::new(), vec![upgrade]) } else { self.any_changes(random) };
+        let version = (is_changeover || self.settings.counts_versions())
+            .then(|| if effects.is_empty() { self.version } else { self.version.next() });
+        let mutation = Mutation { effects: effects.into(), controls, version, completion: None };
+        Entry { id: id_at(index), body: Body::Write(mutation).into() }
+    }
+
+    fn any_changes(&self, random: &mut Rng) -> (Vec<Effect>, Vec<Control>) {
+        let settings = ClusterSettings { protocol: self.settings.protocol.max(4), ..self.settings };
+        let version = self.version.get() + 1;
         let id = LEASES[random.usize(..LEASES.len())];
         let control = match (random.u8(..200), settings.history) {
             (0, Some(_)) | (0..8, None) => {
@@ -103,13 +117,13 @@ impl Moment {
     }
 
     fn after(&self, entry: &Entry) -> Self {
-        let mut next = Self { events: Vec::new(), ..self.clone() };
+        let mut next = Self { version: entry.write_id().version, events: Vec::new(), ..self.clone() };
         for effect in entry.key_effects() {
-            let previous = match effect.item(entry.id.version) {
+            let previous = match effect.item(next.version) {
                 Some(item) => next.keys.insert(item.key.clone(), item),
                 None => next.keys.remove(effect.key()),
             };
-            next.events.push(Event { previous: previous.map(Box::new), ..effect.event(entry.id.version) });
+            next.events.push(Event { previous: previous.map(Box::new), ..effect.event(next.version) });
         }
         for control in entry.controls() {
             match *control {
@@ -128,11 +142,11 @@ impl Moment {
 }
 
 impl Versions {
+    /// A log whose second half counts its versions.
     pub(super) fn random(length: u64, random: &mut Rng) -> Self {
         let (mut log, mut moments, mut last) = (Vec::new(), Vec::new(), Moment::default());
-        for version in 1..=length {
-            let (effects, controls) = last.any_changes(version, random);
-            let entry = entry_of(version, effects, controls);
+        for index in 1..=length {
+            let entry = last.any_entry(index, index == length / 2, random);
             let next = last.after(&entry);
             moments.push(std::mem::replace(&mut last, next));
             log.push(entry);
@@ -141,15 +155,27 @@ impl Versions {
         Self { log, moments }
     }
 
-    /// The entries after one version and up to another.
-    pub(super) fn between(&self, after: Version, upto: Version) -> &[Entry] {
+    /// The entries after one index and up to another.
+    pub(super) fn between(&self, after: LogIndex, upto: LogIndex) -> &[Entry] {
         &self.log[index(after)..index(upto).min(self.log.len())]
+    }
+
+    /// The state after an entry, and those before it.
+    fn upto(&self, applied: EntryId) -> (&Moment, &[Moment]) {
+        let moments = &self.moments[..=index(applied.index)];
+        (&moments[moments.len() - 1], moments)
+    }
+
+    /// The keys that a view had at a version.
+    fn keys_at(&self, view: &View, version: Version) -> &BTreeMap<Bytes, KeyValue> {
+        let (_, moments) = self.upto(view.applied());
+        &moments[moments.partition_point(|moment| moment.version <= version) - 1].keys
     }
 
     /// Checks what a state answers without a view. Nothing is applied meanwhile.
     pub(super) fn check_state(&self, state: &State, random: &mut Rng) {
-        let applied = state.applied().version;
-        let now = &self.moments[index(applied)];
+        let (now, _) = self.upto(state.applied());
+        let applied = now.version.max(Version::FIRST);
         assert_eq!(state.settings(), now.settings);
         assert_eq!(state.leases(), Vec::from_iter(now.leases.values().copied()));
         for projection in [Projection::Keys, Projection::Values].repeat(4) {
@@ -162,17 +188,19 @@ impl Versions {
 
     /// Checks a sample of everything that a view can read.
     pub(super) fn check(&self, view: &View, random: &mut Rng) {
-        let newest = view.applied().version;
-        let now = &self.moments[index(newest)];
-        assert_eq!(view.settings(), now.settings);
+        let (now, _) = self.upto(view.applied());
+        let newest = now.version.max(Version::FIRST);
+        assert_eq!((view.settings(), view.newest()), (now.settings, newest));
         assert_eq!(view.at(newest.next()).err(), Some(Rejection::FutureVersion { newest }));
         self.check_keys(view, random);
         check_leases(view, now, random);
         let oldest = now.settings.compacted;
         if now.settings.history.is_none() {
-            assert!(
-                newest == Version::ZERO || view.at(newest.previous()).err() == Some(Rejection::HistoryOff)
-            );
+            assert!(view.at(newest.previous()).err() == Some(Rejection::HistoryOff));
+            return;
+        }
+        self.check_keys(&view.before(newest.next()).expect("it is the present"), random);
+        if oldest > newest {
             return;
         }
         assert_eq!(view.at(oldest.previous()).err(), Some(Rejection::Compacted { oldest }));
@@ -188,7 +216,7 @@ impl Versions {
     }
 
     fn check_keys(&self, view: &View, random: &mut Rng) {
-        let (span, keys) = (any_span(random), &self.moments[index(view.version())].keys);
+        let (span, keys) = (any_span(random), self.keys_at(view, view.version()));
         let projection = if random.bool() { Projection::Values } else { Projection::Keys };
         let in_span = keys.values().filter(|item| span.contains(&item.key));
         let mut expected = Vec::from_iter(in_span.map(|item| projected(item, projection)));
@@ -201,10 +229,14 @@ impl Versions {
 
     /// Builds events as a watch does that catches up.
     fn check_events(&self, view: &View, random: &mut Rng) {
-        let (oldest, newest) = (view.settings().compacted, view.applied().version);
+        let (oldest, newest) = (view.settings().compacted, view.newest());
         let after = Version::new(random.u64(oldest.get() - 1..newest.get()));
-        let expected =
-            self.moments[index(after) + 1..=index(newest)].iter().flat_map(|moment| &moment.events);
+        let expected = self
+            .upto(view.applied())
+            .1
+            .iter()
+            .filter(|moment| moment.version > after)
+            .flat_map(|moment| &moment.events);
         let found = view.changes_after(after).expect("they are kept").map(|change| change.expect("read"));
         let found = Vec::from_iter(found);
         assert_eq!(
@@ -227,11 +259,10 @@ impl Versions {
 
     fn check_history(&self, view: &View, random: &mut Rng) {
         let (key, oldest) = (any_key(random), view.settings().compacted);
-        let events =
-            self.moments[index(oldest)..=index(view.version())].iter().flat_map(|moment| &moment.events);
-        let events = events.filter(|event| event.item.key == key).rev();
+        let events = self.upto(view.applied()).1.iter().flat_map(|moment| &moment.events);
+        let events = events.filter(|event| event.item.key == key && event.item.version >= oldest).rev();
         let mut expected = Vec::from_iter(events.map(|event| Event { previous: None, ..event.clone() }));
-        let kept = self.moments[index(oldest)].keys.get(&key).filter(|item| item.version < oldest);
+        let kept = self.keys_at(view, oldest).get(&key).filter(|item| item.version < oldest);
         expected.extend(kept.cloned().map(Event::put));
         let (mut found, limit) = (Vec::<Event>::new(), random.u32(..8));
         loop {
@@ -281,6 +312,6 @@ fn projected(item: &KeyValue, projection: Projection) -> KeyValue {
     KeyValue { value, ..item.clone() }
 }
 
-fn index(version: Version) -> usize {
-    usize::try_from(version.get()).expect("the log is short")
+fn index(index: LogIndex) -> usize {
+    usize::try_from(index.get()).expect("the log is short")
 }

@@ -19,7 +19,7 @@ impl View {
         let mut table = stored.collect::<Result<AccessTable, ReadError>>()?;
         for handle in &self.sources.batches {
             self.store().with_batch(handle, |batch| {
-                batch.access_upto(self.applied().version).for_each(|change| table.apply(change));
+                batch.access_upto(self.applied().index).for_each(|change| table.apply(change));
             });
         }
         Ok(table)

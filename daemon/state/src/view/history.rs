@@ -45,7 +45,7 @@ impl View {
             std::iter::successors(next(from), move |(id, _)| next(id.next()))
         });
         let buffered = buffered.map(|(id, key)| (id.version, key));
-        Ok(stored.chain(buffered.take_while(|(version, _)| *version <= self.applied().version).map(Ok)))
+        Ok(stored.chain(buffered.take_while(|(version, _)| *version <= self.newest()).map(Ok)))
     }
 
     /// One page of the changes of a key, newest first.
@@ -54,7 +54,7 @@ impl View {
     /// [`Rejection::HistoryOff`], or see [`ReadError`].
     pub fn history(&self, request: &HistoryRequest) -> Result<HistoryPage, HistoryError> {
         let HistoryRequest { key, before, limit } = request;
-        let (compacted, at) = (self.history_start().ok_or(Rejection::HistoryOff)?, self.applied().version);
+        let (compacted, at) = (self.history_start().ok_or(Rejection::HistoryOff)?, self.newest());
         let mut page = HistoryPage { events: Vec::new(), more: false, compacted, at };
         let upto = before.map_or(at, |before| before.previous().min(at));
         if upto < compacted || !is_key(key) {
@@ -93,7 +93,7 @@ impl View {
         let buffered = std::iter::successors(self.buffered(key, upto), earlier);
         let buffered = buffered.map(|change| Ok((change.version, change.record.map(DataRow::from))));
 
-        let upto = upto.min(self.sources.stored.version);
+        let upto = upto.min(self.sources.stored);
         let newest = self.sources.stored_row(key, upto)?.map(|row| (row.id.version, Some(row)));
         let past = (compacted <= upto && format::is_tracked(key))
             .then(|| self.sources.replaced_rows(key, compacted..=upto, Direction::Descending));

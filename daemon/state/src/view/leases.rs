@@ -19,7 +19,7 @@ impl View {
     /// # Errors
     /// See [`ReadError`].
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, ReadError> {
-        let at = self.applied().version;
+        let at = self.applied().index;
         let buffered = |handle| self.store().with_batch(handle, |batch| batch.lease_at(id, at));
         if let Some(lease) = self.sources.batches.iter().rev().find_map(buffered) {
             return Ok(lease);
@@ -44,7 +44,7 @@ impl View {
                 let lease = format::decode_lease(key, value)?;
                 Ok((lease.id, Some(Some(lease))))
             }));
-        let at = self.applied().version;
+        let at = self.applied().index;
         for handle in &self.sources.batches {
             let next = move |from| {
                 self.store()
@@ -83,7 +83,7 @@ impl View {
         }
         for candidate in candidates {
             let (key, stored) = candidate?;
-            let is_attached = match self.buffered(&key, self.applied().version) {
+            let is_attached = match self.buffered(&key, self.newest()) {
                 Some(change) => change.record.is_some_and(|record| record.meta.lease == Some(lease)),
                 None => stored.is_some(),
             };

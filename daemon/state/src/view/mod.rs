@@ -38,6 +38,7 @@ use crate::Record;
 use crate::batch::{Change, detached};
 use crate::error::ReadError;
 use crate::format::{self, DataRow, META, StoredValue};
+use crate::position::Position;
 use crate::recent::BatchHandle;
 use crate::store::{Store, is_key};
 use overlay::{Layer, overlay};
@@ -59,11 +60,11 @@ pub struct View {
 /// What the views of one moment read from. The fields must be dropped in this order.
 struct Sources {
     snapshot: Snapshot,
-    /// The last entry in the snapshot.
-    stored: EntryId,
-    /// The batches that it lacks, oldest first. The last one may get entries after `applied`.
+    /// The version of the snapshot.
+    stored: Version,
+    /// The batches that it lacks, oldest first. The last one may get entries after `position`.
     batches: Vec<BatchHandle>,
-    applied: EntryId,
+    position: Position,
     settings: ClusterSettings,
     /// The first version from which on all changes are there, if history is on.
     complete_from: Option<Version>,
@@ -95,11 +96,13 @@ impl View {
     /// A view of the database alone.
     pub(crate) fn open(store: Arc<Store>) -> Result<Self, ReadError> {
         let snapshot = store.database().snapshot();
-        let (stored @ applied, _) = format::split_note(snapshot.note())?;
+        let (applied, _) = format::split_note(snapshot.note())?;
         let settings = snapshot.get(META, format::SETTINGS, Access::CACHED, format::decode_settings)?;
         let settings = settings.transpose()?.unwrap_or_default();
+        let position = Position::stored::<ReadError>(&snapshot, applied, &settings)?;
+        let stored = position.version;
         let (batches, complete_from) = (Vec::new(), settings.history.map(|_| settings.compacted));
-        Ok(Self::of(Sources { snapshot, stored, batches, applied, settings, complete_from, store }))
+        Ok(Self::of(Sources { snapshot, stored, batches, position, settings, complete_from, store }))
     }
 
     /// A view of the database and of the write buffer.
@@ -109,14 +112,15 @@ impl View {
         let snapshot = store.database().snapshot();
         let (stored, _) =
             format::split_note(snapshot.note()).expect("the note was checked when it was loaded");
-        let (batches, applied) = (recent.share(stored), recent.applied());
+        let (batches, stored, position) =
+            (recent.share(stored), recent.version_at(stored), recent.position());
         let (settings, complete_from) = (recent.settings(), recent.complete_from());
         drop(recent);
-        Self::of(Sources { snapshot, stored, batches, applied, settings, complete_from, store })
+        Self::of(Sources { snapshot, stored, batches, position, settings, complete_from, store })
     }
 
     fn of(sources: Sources) -> Self {
-        Self { version: sources.applied.version, sources: Arc::new(sources) }
+        Self { version: sources.position.version, sources: Arc::new(sources) }
     }
 
     /// Whether a part of this view is only in memory. It can then be neither copied nor compared.
@@ -128,10 +132,16 @@ impl View {
     /// The last entry in this view.
     #[must_use]
     pub fn applied(&self) -> EntryId {
-        self.sources.applied
+        self.sources.position.applied
     }
 
-    /// The version at which keys are read: the applied one, unless the view is from [`at`](Self::at) or
+    /// The version after that entry.
+    #[must_use]
+    pub fn newest(&self) -> Version {
+        self.sources.position.version
+    }
+
+    /// The version at which keys are read: the [newest](Self::newest), unless the view is from [`at`](Self::at) or
     /// [`before`](Self::before).
     #[must_use]
     pub const fn version(&self) -> Version {
@@ -153,22 +163,24 @@ impl View {
     /// The keys at a version.
     ///
     /// # Errors
-    /// [`Rejection::FutureVersion`]; before the applied version also [`Rejection::HistoryOff`] and
+    /// [`Rejection::FutureVersion`]; before the newest version also [`Rejection::HistoryOff`] and
     /// [`Rejection::Compacted`].
     pub fn at(&self, version: Version) -> Result<Self, Rejection> {
-        if version != self.applied().version {
+        if version != self.newest() {
             self.check_version(version, self.history_start())?;
         }
         Ok(Self { sources: Arc::clone(&self.sources), version })
     }
 
-    /// The keys just before the entry at a version. This also works for some seconds after that was compacted,
-    /// so the result may differ between nodes.
+    /// The keys just before a version, which may be the next one. This also works for some seconds after that was
+    /// compacted, so the result may differ between nodes.
     ///
     /// # Errors
     /// [`Rejection::FutureVersion`], [`Rejection::HistoryOff`] or [`Rejection::Compacted`].
     pub fn before(&self, version: Version) -> Result<Self, Rejection> {
-        self.check_version(version, self.sources.complete_from)?;
+        if version != self.newest().next() {
+            self.check_version(version, self.sources.complete_from)?;
+        }
         Ok(Self { sources: Arc::clone(&self.sources), version: version.previous() })
     }
 
@@ -178,7 +190,7 @@ impl View {
     }
 
     fn check_version(&self, version: Version, first: Option<Version>) -> Result<(), Rejection> {
-        let newest = self.applied().version;
+        let newest = self.newest();
         if version > newest {
             return Err(Rejection::FutureVersion { newest });
         }

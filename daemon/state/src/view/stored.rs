@@ -42,13 +42,13 @@ impl Sources {
     pub(super) fn stored_row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
         match self.snapshot.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()? {
             Some(row) if row.id.version <= at => Ok(Some(row)),
-            _ if at < self.stored.version && format::is_tracked(key) => self.past_row(key, at),
+            _ if at < self.stored && format::is_tracked(key) => self.past_row(key, at),
             _ => Ok(None),
         }
     }
 
     fn past_row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
-        let first = self.replaced_rows(key, at.next()..=self.stored.version, Direction::Ascending).next();
+        let first = self.replaced_rows(key, at.next()..=self.stored, Direction::Ascending).next();
         Ok(first.transpose()?.and_then(|row| row.at(at)))
     }
 
@@ -72,7 +72,7 @@ impl Sources {
                 Ok((Bytes::copy_from_slice(key), (row.id.version <= at).then_some(Some(row))))
             },
         ));
-        if at >= self.stored.version {
+        if at >= self.stored {
             return current;
         }
         let past =

@@ -20,7 +20,7 @@ impl View {
     /// The oldest version at which keys can be read.
     #[must_use]
     pub fn oldest(&self) -> Version {
-        let newest = self.applied().version;
+        let newest = self.newest();
         self.history_start().map_or(newest, |start| start.min(newest))
     }
 

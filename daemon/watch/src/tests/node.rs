@@ -52,7 +52,7 @@ impl Node {
     /// Gives the ring the new entries, as one page.
     pub(super) fn feed(&mut self) {
         if !self.unfed.is_empty() {
-            self.ring.append(Page::of(&std::mem::take(&mut self.unfed)), self.capacity);
+            self.ring.append(Page::of(&std::mem::take(&mut self.unfed), self.state.applied), self.capacity);
         }
     }
 
@@ -124,7 +124,10 @@ impl Node {
             self.state.events.push(Event { previous, ..effect.event(version) });
         }
         self.state.applied = version;
-        self.unfed.push(Entry { id: EntryId::new(Epoch::ZERO, version), body: Body::Write(mutation).into() });
+        self.unfed.push(Entry {
+            id: EntryId::new(Epoch::ZERO, version.lowest_index()),
+            body: Body::Write(mutation).into(),
+        });
     }
 }
 

@@ -44,7 +44,7 @@ pub enum Action {
     },
 }
 
-/// A response. Versions are positions in the one log of the cluster, from 1 on.
+/// A response. Versions number the changes of the cluster in their one order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {

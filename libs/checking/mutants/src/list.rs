@@ -95,6 +95,22 @@ mutants! {
     /// A log that leads up to a snapshot is dropped although votes were given for it.
     SnapshotDropsVotes,
 
+    // Versions (docs/design/versions.md).
+    /// An entry that changes no key uses up a version.
+    UnchangedTakesVersion,
+    /// A leader continues from the version of its state, without its unapplied entries.
+    VersionFromAppliedOnly,
+    /// A new cluster's first leader logs the writes that wait for it before it begins to count versions.
+    FirstWritePrecedesUpgrade,
+    /// A sample names the version of an unapplied entry in the place of its index.
+    SampleNamesVersion,
+    /// The horizon stops at the version of an evicted result, although its entry may not have raised that.
+    HorizonAtKeptVersion,
+    /// A leader leaves the version below the horizon, so that every request is expired.
+    HorizonNotReached,
+    /// The gets of a transaction without effects read the version before the one that it saw.
+    UnchangedGetsReadEarlier,
+
     // Reads (docs/design/reads.md).
     /// Answers are compared without the epochs of their logs.
     ReadIgnoresEpoch,

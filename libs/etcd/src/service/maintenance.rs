@@ -31,7 +31,7 @@ impl Service {
     pub(crate) async fn status(&self, _: &Call, _: StatusRequest) -> Result<StatusResponse, Status> {
         let size = self.cluster.state_bytes().await.cast_signed();
         let (node, header) = (self.cluster.status(), self.present_header());
-        let applied = self.store.position().version.get();
+        let applied = self.store.position().index.get();
         let no_leader = node.leader.is_none().then(|| Status::NO_LEADER.to_string());
         // etcd prints an alarm in protobuf's text format, which ends with a space.
         let alarm = |&fault| format!("memberID:{} alarm:{} ", header.member_id, alarm_name(fault));

@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 
 use super::Pending;
 use quorumkv_protocol::access::Actor;
@@ -88,7 +88,7 @@ pub struct NodeStatus {
     /// The id of the leader, if the node hears one.
     pub leader: Option<u64>,
     /// The highest version that is known to be committed.
-    pub committed: Version,
+    pub committed: LogIndex,
     /// Whether the node receives the log, but does not vote.
     pub is_learner: bool,
     /// Whether clients should use the node. A change of the leader does not affect this.

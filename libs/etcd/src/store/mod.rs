@@ -13,7 +13,7 @@ use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
-use quorumkv_protocol::{LeaseId, Version};
+use quorumkv_protocol::{LeaseId, LogIndex, Version};
 
 pub use self::accounts::{Accounts, CurrentRights};
 pub use self::cluster::{Cluster, ClusterMember, Fault, MemberChange, NodeStatus, PortTraffic, Snapshot};
@@ -28,7 +28,7 @@ pub trait Store: Send + Sync {
     /// The fields of a response header. They never go back.
     fn position(&self) -> Position;
 
-    /// The revision of the keys at an applied version: that of their last change, unless it is compacted.
+    /// The revision of the keys at an applied version. It is that version, except during an upgrade from release 0.3.
     fn revision_at(&self, version: Version) -> Version {
         version
     }
@@ -97,6 +97,8 @@ pub struct Position {
     pub member: u64,
     /// The last applied version.
     pub version: Version,
+    /// The index of the last applied entry. Users and roles have such numbers as their versions.
+    pub index: LogIndex,
     /// The counter of that entry's epoch.
     pub term: u64,
 }
@@ -120,7 +122,8 @@ pub trait View: Send + Sync {
     /// The version is compacted, or in the future.
     fn at(&self, version: Version) -> Result<Box<dyn View>, Status>;
 
-    /// The keys just before the entry at a version. This also works for some seconds after that was compacted.
+    /// The keys just before a version, which may be the next one. This also works for some seconds after that was
+    /// compacted.
     ///
     /// # Errors
     /// The history no longer has it.

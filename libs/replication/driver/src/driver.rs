@@ -128,8 +128,13 @@ impl<S: StateMachine> Driver<S> {
         let force = matches!(&change, Change::Replace { old, new } if *old == new.node);
         // No deduplication is needed: a repeated change is refused, since it has been made.
         let request = RequestId { client: ClientId::new(entropy), sequence: 1 };
-        let request =
-            ChangeRequest { request, floor: 1, since: self.replica.status().committed, change, force };
+        let request = ChangeRequest {
+            request,
+            floor: 1,
+            since: self.replica.status().committed_version,
+            change,
+            force,
+        };
         self.handle(
             at,
             Input::Change { token: CHANGE, request, dry_run: false, deadline: at + CHANGE_TIMEOUT },
@@ -139,13 +144,13 @@ impl<S: StateMachine> Driver<S> {
     /// Reports how far the state machine has applied the log.
     pub fn report_applied(&mut self, at: Timestamp, machine: &S) {
         self.copy_members(machine);
-        self.handle(at, Input::Applied(machine.applied().0.version));
+        self.handle(at, Input::Applied(machine.applied().0.index));
     }
 
     /// Reports that a peer's snapshot has replaced the state.
     pub fn report_installed(&mut self, at: Timestamp, snapshot: EntryId, machine: &S) {
         self.copy_members(machine);
-        self.unstored.retain(|entry| entry.id.version > snapshot.version);
+        self.unstored.retain(|entry| entry.id.index > snapshot.index);
         self.handle(at, Input::Installed { snapshot });
     }
 

@@ -9,7 +9,7 @@ use quorumkv_protocol::peer::{
     AppendReply, HeartbeatReply, PeerEnvelope, PeerMessage, PropagateReply, SnapshotChunk, SnapshotPosition,
     VoteReply,
 };
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_replica::{Degraded, Input, LogRecord, Notice, Outgoing, PersistId, Recovered, Task, Timestamp};
 
 use crate::driver::on_notice;
@@ -17,7 +17,7 @@ use crate::{Driver, Event, Host, StateMachine, run};
 
 /// The epoch of `Server::campaign`, and the last entry before it.
 const EPOCH: Epoch = Epoch::new(2, NodeId::new(1));
-const EARLIER: EntryId = EntryId::new(Epoch::new(1, NodeId::new(2)), Version::new(10));
+const EARLIER: EntryId = EntryId::new(Epoch::new(1, NodeId::new(2)), LogIndex::new(10));
 
 struct Recorder {
     applied: EntryId,
@@ -82,7 +82,7 @@ impl Server {
     /// A leader whose disk has been full for this long.
     fn full_leader(voters: u64, others_have_space: bool, full_for: Duration) -> Self {
         let mut server = Self::new(voters);
-        let (epoch, last, none) = (Epoch::new(1, NodeId::new(1)), EntryId::ZERO, Version::ZERO);
+        let (epoch, last, none) = (Epoch::new(1, NodeId::new(1)), EntryId::ZERO, LogIndex::ZERO);
         server.driver.handle(server.at, Input::DiskFull(true));
         server.at = server.at + full_for;
         server.driver.handle(server.at, Input::Elected { counter: 1 });
@@ -114,7 +114,7 @@ impl Server {
     fn campaign(&mut self, last: EntryId) {
         self.driver.handle(self.at, Input::Elected { counter: EPOCH.counter() });
         self.tick(2, true).unwrap();
-        self.receive(3, VoteReply::Granted { epoch: EPOCH, last, committed: last.version }.into());
+        self.receive(3, VoteReply::Granted { epoch: EPOCH, last, committed: last.index }.into());
     }
 
     fn receive(&mut self, from: u64, body: PeerMessage<Write>) {
@@ -288,7 +288,7 @@ fn a_candidate_steps_down_during_a_long_installation_and_completes_it() {
 fn a_leader_that_cannot_read_its_log_yields_to_a_voter_that_is_up_to_date() {
     let after_failed_reads = |ticks: u32, has_successor: bool| {
         let mut server = Server::new(3);
-        let epochs = vec![(EARLIER.epoch, Version::new(1))];
+        let epochs = vec![(EARLIER.epoch, LogIndex::new(1))];
         let recovered: Recovered<Write> =
             Recovered { epochs, last: EARLIER, applied: EARLIER, ..Recovered::fresh() };
         server.driver = Driver::new(NodeId::new(1), &recovered, server.machine.members.clone());
@@ -297,7 +297,7 @@ fn a_leader_that_cannot_read_its_log_yields_to_a_voter_that_is_up_to_date() {
         for _ in 0..ticks {
             server.driver.handle(server.at, Input::PeerHeard(NodeId::new(3)));
             if has_successor {
-                let accepted = AppendReply::Accepted { epoch: EPOCH, durable: EARLIER.version.next() };
+                let accepted = AppendReply::Accepted { epoch: EPOCH, durable: EARLIER.index.next() };
                 server.receive(2, VoteReply::Write(accepted).into());
             }
             if let Some(Task::ReadLog(read)) = server.tasks.pop() {
@@ -318,12 +318,12 @@ fn a_full_voter_abstains_as_soon_as_its_log_names_other_voters() {
     let alone = Server::new(1).machine.members;
     for applied in [alone, Configuration::UNKNOWN] {
         let mut server = Server::new(3);
-        let grown = EntryId::new(EARLIER.epoch, Version::new(1));
+        let grown = EntryId::new(EARLIER.epoch, LogIndex::new(1));
         let configuration = Configuration { id: grown, ..server.machine.members.clone() };
         let body = Body::Configure(Box::new(Reconfiguration { asked: None, configuration })).into();
         let recovered: Recovered<Write> = Recovered {
             promise: grown.epoch,
-            epochs: vec![(grown.epoch, grown.version)],
+            epochs: vec![(grown.epoch, grown.index)],
             last: grown,
             unapplied: vec![Arc::new(Entry { id: grown, body })],
             ..Recovered::fresh()
@@ -339,27 +339,27 @@ fn a_full_voter_abstains_as_soon_as_its_log_names_other_voters() {
 fn a_candidate_that_adopts_a_log_without_its_promotion_steps_down() {
     let leads_after_adopting = |keeps_promotion: bool| {
         let mut server = Server::new(3);
-        let promoted = EntryId::new(EARLIER.epoch, Version::new(1));
+        let promoted = EntryId::new(EARLIER.epoch, LogIndex::new(1));
         let configuration = Configuration { id: promoted, ..server.machine.members.clone() };
         let members = &mut server.machine.members;
         members.learners.push(members.voters.remove(0));
         let body = Body::Configure(Box::new(Reconfiguration { asked: None, configuration })).into();
         let recovered: Recovered<Write> = Recovered {
             promise: promoted.epoch,
-            epochs: vec![(promoted.epoch, promoted.version)],
+            epochs: vec![(promoted.epoch, promoted.index)],
             last: promoted,
             unapplied: vec![Arc::new(Entry { id: promoted, body })],
             ..Recovered::fresh()
         };
         server.driver = Driver::new(NodeId::new(1), &recovered, members.clone());
         let previous = if keeps_promotion { promoted } else { EntryId::ZERO };
-        let rival = EntryId::new(Epoch::new(1, NodeId::new(3)), previous.version.next());
+        let rival = EntryId::new(Epoch::new(1, NodeId::new(3)), previous.index.next());
         server.driver.handle(server.at, Input::Elected { counter: EPOCH.counter() });
         server.tick(2, true).unwrap();
         for from in [3, 2] {
             server.receive(
                 from,
-                VoteReply::Granted { epoch: EPOCH, last: rival, committed: Version::ZERO }.into(),
+                VoteReply::Granted { epoch: EPOCH, last: rival, committed: LogIndex::ZERO }.into(),
             );
         }
         let entries = vec![Arc::new(Entry { id: rival, body: Body::Open.into() })];
@@ -370,7 +370,7 @@ fn a_candidate_that_adopts_a_log_without_its_promotion_steps_down() {
         server.tick(2, true).unwrap();
         assert_eq!(server.driver.replica.status().last.epoch, EPOCH, "it opens its epoch");
         for from in [2, 3] {
-            let accepted = AppendReply::Accepted { epoch: EPOCH, durable: rival.version.next() };
+            let accepted = AppendReply::Accepted { epoch: EPOCH, durable: rival.index.next() };
             server.receive(from, VoteReply::Write(accepted).into());
         }
         (server.machine.leads, !server.follows())

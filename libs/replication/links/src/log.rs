@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId, Version, frame};
+use quorumkv_protocol::{Encoded, EntryId, Epoch, LogIndex, NodeId, frame};
 use quorumkv_replica::{LogRead, LogRecord, Outgoing, PersistId, Recovered};
 use quorumkv_wal as wal;
 use thiserror::Error;
@@ -30,7 +30,7 @@ pub struct LogOptions {
     pub files: wal::Options,
     /// The bytes to keep for replicas that lag.
     pub retain_bytes: u64,
-    /// A version that the log is known to have reached durably; 0 if nothing is known. A log that ends before
+    /// An index that the log is known to have reached durably; 0 if nothing is known. A log that ends before
     /// it is damaged.
     pub known_durable: u64,
 }
@@ -130,11 +130,11 @@ pub enum ReadEntriesError {
     /// The log does not have the entries, or cannot be read.
     #[error(transparent)]
     Read(#[from] wal::ReadError),
-    /// An undamaged record holds no entry, so another version of kvd wrote it.
-    #[error("the entry at {version} is malformed: {source}")]
+    /// An undamaged record holds no entry, so another index of kvd wrote it.
+    #[error("the entry at {index} is malformed: {source}")]
     Decode {
-        /// The version of the record.
-        version: u64,
+        /// The index of the record.
+        index: u64,
         /// The reason.
         source: frame::FrameError,
     },
@@ -204,10 +204,10 @@ impl<P: Payload> LogWriter<P> {
     ) -> Result<Recovered<P>, OpenLogError> {
         let promise = found.promise.map_or(Epoch::ZERO, epoch);
         let base = entry_id(found.base);
-        if applied.version < base.version {
+        if applied.index < base.index {
             return Err(OpenLogError::Gap { base, applied });
         }
-        if reader.mark(applied.version.get()).map(entry_id) != Some(applied) {
+        if reader.mark(applied.index.get()).map(entry_id) != Some(applied) {
             tracing::warn!(log = %entry_id(found.last), state = %applied, "the log ends before the state; resetting the log");
             self.submit(&[LogRecord::Base(applied)], None, Vec::new());
             let (base, last) = (applied, applied);
@@ -223,12 +223,12 @@ impl<P: Payload> LogWriter<P> {
         }
         let last = entry_id(found.last);
         let mut unapplied: Vec<Arc<Entry<P>>> = Vec::new();
-        let mut next = applied.version.next();
-        while next <= last.version {
+        let mut next = applied.index.next();
+        while next <= last.index {
             unapplied.extend(read_entries(reader, next, REPLAY_BYTES)?);
-            next = unapplied.last().map_or(next, |entry| entry.id.version.next());
+            next = unapplied.last().map_or(next, |entry| entry.id.index.next());
         }
-        let epochs = found.epochs.iter().map(|&(e, first)| (epoch(e), Version::new(first))).collect();
+        let epochs = found.epochs.iter().map(|&(e, first)| (epoch(e), LogIndex::new(first))).collect();
         let base = entry_id(found.base);
         Ok(Recovered { promise, base, epochs, last, applied, unapplied, damaged: false })
     }
@@ -326,17 +326,17 @@ impl<P: Payload> LogWriter<P> {
     /// segment can be used again.
     ///
     /// Files up to the one with the number `damaged` are always dropped as soon as they are superfluous.
-    pub fn trim(&mut self, persisted: EntryId, needed: Option<Version>, damaged: Option<u64>) -> EntryId {
+    pub fn trim(&mut self, persisted: EntryId, needed: Option<LogIndex>, damaged: Option<u64>) -> EntryId {
         let reader = self.writer.reader();
         let retain_bytes = if self.writer.lacks_space() { 0 } else { self.retain_bytes };
         let retained = if self.saves_space { 0 } else { retain_bytes };
-        let below = (reader.highest_beyond(retained) + 1).min(persisted.version.get() + 1);
+        let below = (reader.highest_beyond(retained) + 1).min(persisted.index.get() + 1);
         let allowed = if self.saves_space || self.writer.lacks_space() { 0 } else { self.restore_bytes };
         let most = retain_bytes.saturating_mul(RESTORE_FACTOR).max(allowed).min(self.spare_bytes);
         let needed = needed.filter(|_| reader.bytes() < most);
         let below = needed.map_or(below, |needed| below.min(needed.get() + 1));
         let below = damaged.map_or(below, |damaged| {
-            below.max(reader.highest_upto(damaged) + 1).min(persisted.version.get() + 1)
+            below.max(reader.highest_upto(damaged) + 1).min(persisted.index.get() + 1)
         });
         self.writer.trim(below);
         entry_id(reader.base())
@@ -382,12 +382,12 @@ fn has_files(dir: &Path) -> bool {
 /// See [`ReadEntriesError`].
 pub fn read_entries<P: Payload>(
     reader: &wal::Reader,
-    from: Version,
+    from: LogIndex,
     max_bytes: u64,
 ) -> Result<Vec<Arc<Entry<P>>>, ReadEntriesError> {
     let decode = |entry: wal::Entry| {
         let body = Encoded::decode(entry.payload)
-            .map_err(|source| ReadEntriesError::Decode { version: entry.mark.version, source })?;
+            .map_err(|source| ReadEntriesError::Decode { index: entry.mark.index, source })?;
         Ok(Arc::new(Entry { id: entry_id(entry.mark), body }))
     };
     reader.read(from.get(), max_bytes)?.into_iter().map(decode).collect()
@@ -425,7 +425,7 @@ pub const fn wal_epoch(epoch: Epoch) -> wal::Epoch {
 /// Converts an entry id to the log's representation.
 #[must_use]
 pub const fn mark(id: EntryId) -> wal::Mark {
-    wal::Mark { epoch: wal_epoch(id.epoch), version: id.version.get() }
+    wal::Mark { epoch: wal_epoch(id.epoch), index: id.index.get() }
 }
 
 /// Converts an epoch from the log's representation.
@@ -437,7 +437,7 @@ pub const fn epoch(epoch: wal::Epoch) -> Epoch {
 /// Converts an entry id from the log's representation.
 #[must_use]
 pub const fn entry_id(mark: wal::Mark) -> EntryId {
-    EntryId::new(epoch(mark.epoch), Version::new(mark.version))
+    EntryId::new(epoch(mark.epoch), LogIndex::new(mark.index))
 }
 
 #[cfg(test)]

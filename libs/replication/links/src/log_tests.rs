@@ -12,18 +12,22 @@ fn options(must_exist: bool) -> LogOptions {
     LogOptions { must_exist, files, retain_bytes: 1 << 20, known_durable: 0 }
 }
 
-fn id(version: u64) -> EntryId {
-    EntryId::new(Epoch::new(1, NodeId::new(9)), Version::new(version))
+fn id(index: u64) -> EntryId {
+    EntryId::new(Epoch::new(1, NodeId::new(9)), LogIndex::new(index))
 }
 
-fn entry(version: u64) -> LogRecord {
-    LogRecord::Entry(Arc::new(Entry { id: id(version), body: Body::Open.into() }))
+fn entry(index: u64) -> LogRecord {
+    LogRecord::Entry(Arc::new(Entry { id: id(index), body: Body::Open.into() }))
 }
 
 /// A message that can be recognised by its number.
 fn message(number: u64) -> Outgoing {
-    let heartbeat =
-        Heartbeat { epoch: Epoch::ZERO, last: Version::ZERO, compare: None, committed: Version::new(number) };
+    let heartbeat = Heartbeat {
+        epoch: Epoch::ZERO,
+        last: LogIndex::ZERO,
+        compare: None,
+        committed: LogIndex::new(number),
+    };
     let envelope = PeerEnvelope { correlation: number, body: PeerMessage::Heartbeat(heartbeat) };
     Outgoing { to: PEER, envelope }
 }
@@ -161,7 +165,7 @@ fn a_damaged_segment_is_trimmed_only_if_the_durable_state_covers_it() {
     assert_eq!(log_writer.trim(id(19), None, Some(damaged)), EntryId::ZERO, "entry 20 is nowhere else");
     assert_eq!(log_writer.first_segment(), damaged);
     // A replica that is being restored may need it, but cannot have it.
-    assert_eq!(log_writer.trim(id(20), Some(Version::new(5)), Some(damaged)), id(20));
+    assert_eq!(log_writer.trim(id(20), Some(LogIndex::new(5)), Some(damaged)), id(20));
     assert_eq!(log_writer.first_segment(), damaged + 1);
 }
 
@@ -174,9 +178,9 @@ fn the_log_keeps_what_a_restored_replica_needs_up_to_the_allowed_size() {
     log_writer.submit(&[entry(21)], Some(PersistId(1)), Vec::new());
     done.recv().expect("it is durable");
     log_writer.allow_for_restores(1 << 30, u64::MAX);
-    assert_eq!(log_writer.trim(id(20), Some(Version::new(5)), None), EntryId::ZERO);
+    assert_eq!(log_writer.trim(id(20), Some(LogIndex::new(5)), None), EntryId::ZERO);
     log_writer.allow_for_restores(100, u64::MAX);
-    assert_eq!(log_writer.trim(id(20), Some(Version::new(5)), None), id(20));
+    assert_eq!(log_writer.trim(id(20), Some(LogIndex::new(5)), None), id(20));
 }
 
 #[test]
@@ -190,7 +194,7 @@ fn a_replica_that_lags_does_not_fill_a_small_disk() {
     // The log is just within the usual allowance.
     log_writer.retain_bytes = bytes / RESTORE_FACTOR + 1;
     log_writer.allow_for_restores(0, 2 * bytes);
-    assert_eq!(log_writer.trim(id(3000), Some(Version::new(5)), None), EntryId::ZERO);
+    assert_eq!(log_writer.trim(id(3000), Some(LogIndex::new(5)), None), EntryId::ZERO);
     log_writer.allow_for_restores(0, bytes / 2);
-    assert_eq!(log_writer.trim(id(3000), Some(Version::new(5)), None), id(20));
+    assert_eq!(log_writer.trim(id(3000), Some(LogIndex::new(5)), None), id(20));
 }

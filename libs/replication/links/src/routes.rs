@@ -260,13 +260,13 @@ fn take_connection<P>(reply: &mut PeerEnvelope<P>) -> u16 {
 #[cfg(test)]
 mod tests {
     use quorumkv_protocol::peer::HeartbeatReply;
-    use quorumkv_protocol::{EntryId, Epoch, Version};
+    use quorumkv_protocol::{EntryId, Epoch, LogIndex};
 
     use super::*;
 
     fn reply(correlation: u64) -> PeerEnvelope<Mutation> {
         let (epoch, promise) = (Epoch::ZERO, Epoch::ZERO);
-        let (durable, applied) = (EntryId::ZERO, Version::ZERO);
+        let (durable, applied) = (EntryId::ZERO, LogIndex::ZERO);
         let reply = HeartbeatReply {
             epoch,
             promise,

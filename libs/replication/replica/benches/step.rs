@@ -22,7 +22,7 @@ use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::range::{Order, Projection, Span};
-use quorumkv_protocol::{ClientId, EntryId, LeaseId, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, Epoch, LeaseId, NodeId, RequestId, Version, WriteId};
 use quorumkv_replica::requests::RequestStatus;
 use quorumkv_replica::{Input, Record, Recovered, Replica, Settings, Timestamp, Token, Unreadable};
 
@@ -35,7 +35,7 @@ struct Still(Configuration);
 
 impl StateView for Still {
     fn get(&self, _: &[u8]) -> Result<Option<Record>, Unreadable> {
-        Ok(Some(Record::new(EntryId::ZERO, Bytes::from_static(&[b'v'; 256]))))
+        Ok(Some(Record::new(WriteId::new(Epoch::ZERO, Version::FIRST), Bytes::from_static(&[b'v'; 256]))))
     }
 
     fn configuration(&self) -> Configuration {
@@ -44,6 +44,14 @@ impl StateView for Still {
 
     fn lookup(&self, _: RequestId, _: Version) -> RequestStatus {
         RequestStatus::Fresh
+    }
+
+    fn horizon(&self) -> Version {
+        Version::ZERO
+    }
+
+    fn version(&self) -> Version {
+        Version::FIRST
     }
 
     fn settings(&self) -> ClusterSettings {
@@ -127,7 +135,7 @@ impl Cluster {
                     told.push((from, Input::Persisted(persist)));
                 }
                 if let Some(last) = effects.apply.last() {
-                    told.push((from, Input::Applied(last.id.version)));
+                    told.push((from, Input::Applied(last.id.index)));
                 }
                 for message in effects.sends.into_iter().chain(effects.when_durable) {
                     told.push((message.to, Input::Message { from, envelope: message.envelope }));

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorumkv_protocol::{ErrorCode, Version};
+use quorumkv_protocol::{ErrorCode, LogIndex};
 
 use crate::core::Core;
 use crate::effects::Token;
@@ -28,21 +28,21 @@ pub(crate) struct InFlightValues {
 
 #[derive(Debug)]
 struct Entry {
-    version: Version,
+    index: LogIndex,
     bytes: usize,
     since: Timestamp,
 }
 
 impl InFlightValues {
     /// Records a logged value.
-    pub(crate) fn add(&mut self, version: Version, bytes: usize, now: Timestamp) {
-        self.entries.push_back(Entry { version, bytes, since: now });
+    pub(crate) fn add(&mut self, index: LogIndex, bytes: usize, now: Timestamp) {
+        self.entries.push_back(Entry { index, bytes, since: now });
         self.bytes += bytes;
     }
 
     /// Releases the values that are committed up to `upto`.
-    pub(crate) fn committed(&mut self, upto: Version, now: Timestamp) {
-        while let Some(entry) = self.entries.pop_front_if(|entry| entry.version <= upto) {
+    pub(crate) fn committed(&mut self, upto: LogIndex, now: Timestamp) {
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= upto) {
             self.bytes -= entry.bytes;
             self.last_latency = now.since(entry.since);
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::peer::{PeerMessage, Vote};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::effects::{Degraded, Notice, PersistId};
@@ -34,12 +34,13 @@ pub(crate) struct Candidate {
     /// When the candidate last sent keepalives to the voters that have promised.
     last_keepalive: Timestamp,
     warned: Timestamp,
+    began: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     last: EntryId,
-    committed: Version,
+    committed: LogIndex,
 }
 
 #[derive(Debug)]
@@ -63,6 +64,7 @@ impl Candidate {
             requested: None,
             last_keepalive: core.now,
             warned: core.now,
+            began: core.now,
         }
     }
 
@@ -73,7 +75,7 @@ impl Candidate {
         from: NodeId,
         epoch: Epoch,
         last: EntryId,
-        committed: Version,
+        committed: LogIndex,
     ) {
         if self.epoch != epoch {
             return;
@@ -110,9 +112,9 @@ impl Candidate {
         }
         core.syncs.promises_received(core.now, self.epoch);
         let (source, best) = self.best();
-        let is_better = mutant!(BestLogByLength => best.version > last.version, BestLogNotAdopted => false,
+        let is_better = mutant!(BestLogByLength => best.index > last.index, BestLogNotAdopted => false,
             else best > last);
-        let behind = is_better.then(|| (source, best.version.since(last.version)));
+        let behind = is_better.then(|| (source, best.index.since(last.index)));
         self.phase = if behind.is_some() { Phase::Adopting { source, best } } else { Phase::Syncing };
         let (epoch, voters) = (self.epoch, configuration.voters.len());
         let granted = configuration.count(|voter| self.grants.contains_key(&voter));
@@ -158,6 +160,9 @@ impl Candidate {
         if !matches!(self.phase, Phase::Syncing) || core.log.durable() < core.log.last() {
             return None;
         }
+        if core.awaits_founders(self.began) {
+            return None;
+        }
         let epoch = self.epoch;
         let grants: Vec<(NodeId, EntryId)> = self
             .grants
@@ -165,14 +170,14 @@ impl Candidate {
             .filter(|(node, _)| **node != core.me)
             .map(|(&node, grant)| (node, grant.last))
             .collect();
-        // A commit version applies only to the log that it came with. After a crash, a voter may know a commit
+        // A commit index applies only to the log that it came with. After a crash, a voter may know a commit
         // of a later epoch than this one (docs/decisions/0003-state-ahead-of-log.md).
         let is_prefix =
             |grant: &&Grant| mutant!(CommitOfOtherLogAdopted => true, else core.log.holds(grant.last));
         let committed = self.grants.values().filter(is_prefix).map(|grant| grant.committed).max();
         let opening = EntryId::new(epoch, core.log.last().next());
         let (now, compared) = (core.now, core.now + core.settings.compare);
-        let mut leader = Leader::new(epoch, opening.version, &core.peers(), opening.version, now, compared);
+        let mut leader = Leader::new(epoch, opening.index, &core.peers(), opening.index, now, compared);
         for (node, last) in grants {
             leader.expect(node, core.log.last_possible_match(last));
         }
@@ -268,8 +273,8 @@ impl Candidate {
     /// The node with the best log among those that promised, and its last entry.
     fn best(&self) -> (NodeId, EntryId) {
         let rank = |last: EntryId| {
-            mutant!(BestLogByLength => (Epoch::ZERO, last.version),
-                else (last.epoch, last.version))
+            mutant!(BestLogByLength => (Epoch::ZERO, last.index),
+                else (last.epoch, last.index))
         };
         let best = self.grants.iter().max_by_key(|(node, grant)| (rank(grant.last), **node));
         let (&node, grant) = best.expect("a quorum is never empty");

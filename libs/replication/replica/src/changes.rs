@@ -21,7 +21,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Asked, Body, Entry, Reconfiguration};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal, Replacement};
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::effects::{Reply, Token};
@@ -63,7 +63,7 @@ impl Leader {
     /// Performs the next due step of a replacement. Returns true if the configuration changed.
     pub(crate) fn drive_replacements<M: Machine>(&mut self, core: &mut Core<M>) -> bool {
         let configuration = core.configurations.latest();
-        let is_due = configuration.id.version <= core.committed && !configuration.replacements.is_empty();
+        let is_due = configuration.id.index <= core.committed && !configuration.replacements.is_empty();
         if !is_due || !self.is_established() {
             return false;
         }
@@ -116,7 +116,7 @@ impl Leader {
         force: bool,
     ) -> Result<Configuration, Refusal> {
         let current = core.configurations.latest();
-        if mutant!(ChangesOverlap => false, else current.id.version > core.committed) {
+        if mutant!(ChangesOverlap => false, else current.id.index > core.committed) {
             return Err(Refusal::ChangeInFlight { entry: current.id });
         }
         let mut next = current.clone();
@@ -165,19 +165,19 @@ impl Leader {
     pub(crate) fn is_live<M: Machine>(&self, core: &Core<M>, node: NodeId) -> bool {
         let silence = core.settings.quorum_silence;
         let responds = self.progress.get(&node).is_some_and(|progress| {
-            progress.matched > Version::ZERO && core.now.since(progress.heard) < silence && !progress.damaged
+            progress.matched > LogIndex::ZERO && core.now.since(progress.heard) < silence && !progress.damaged
         });
         node == core.me || (responds && core.links.contains(&node))
     }
 
-    /// The lag, in versions, of a node that is not ready for promotion; `None` if it is ready. A ready node
+    /// The lag, in indexes, of a node that is not ready for promotion; `None` if it is ready. A ready node
     /// is live and holds the configuration that made it a learner, an entry of this epoch, and nearly all
     /// other entries.
     pub(crate) fn promotion_lag<M: Machine>(&self, core: &Core<M>, node: NodeId) -> Option<u64> {
         let last = core.log.last();
         let Some(progress) = self.progress.get(&node) else { return Some(last.get()) };
         let behind = last.since(progress.matched);
-        let must_hold = self.opening.max(core.configurations.latest().id.version);
+        let must_hold = self.opening.max(core.configurations.latest().id.index);
         let holds = progress.matched >= must_hold && progress.phase == Phase::Streaming;
         (!holds || behind > core.settings.catch_up || !self.is_live(core, node)).then_some(behind)
     }

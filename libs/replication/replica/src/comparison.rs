@@ -79,13 +79,13 @@ impl Comparison {
 
     /// Starts a round if one is due. Called just before heartbeats are sent, so that they carry the request.
     pub(crate) fn begin_round<M: Machine>(&mut self, core: &mut Core<M>, epoch: Epoch) {
-        let (now, version) = (core.now, core.log.last());
+        let (now, index) = (core.now, core.log.last());
         if self.current.is_some() || now < self.due {
             return;
         }
         self.rounds += 1;
         let (round, begin) = (self.rounds, self.begin.clone());
-        let request = Compare { round, version, begin, bytes: core.settings.compare_bytes };
+        let request = Compare { round, index, begin, bytes: core.settings.compare_bytes };
         core.out.effects.digest = Some(DigestTask { epoch, compare: request.clone() });
         self.current = Some(Round { request, started: now, next: None, digests: BTreeMap::new() });
     }
@@ -107,7 +107,7 @@ impl Comparison {
         }
         self.due = now + period;
         let Some(round) = self.current.take() else { return };
-        let version = round.request.version;
+        let index = round.request.index;
         let groups = group_by_digest(&round.digests);
         let configuration = core.configurations.latest();
         let is_correct = |group: &Vec<NodeId>| {
@@ -125,12 +125,12 @@ impl Comparison {
         }
         let Some(right) = right else {
             if groups.len() > 1 {
-                core.out.notice(Notice::Undecided { groups: groups.into_values().collect(), version });
+                core.out.notice(Notice::Undecided { groups: groups.into_values().collect(), index });
             }
             return;
         };
         for node in groups.into_iter().filter(|(digest, _)| *digest != right).flat_map(|(_, group)| group) {
-            core.out.notice(Notice::Differs { node, version });
+            core.out.notice(Notice::Differs { node, index });
             if node == me {
                 core.integrity.found(Damage::Differs);
             } else {

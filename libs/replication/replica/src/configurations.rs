@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::membership::Configuration;
 
@@ -46,17 +46,17 @@ impl Configurations {
         configuration.is_some()
     }
 
-    /// Drops the configurations after `version`. Returns true if the active one was among them.
-    pub(crate) fn truncate_after(&mut self, version: Version) -> bool {
+    /// Drops the configurations after `index`. Returns true if the active one was among them.
+    pub(crate) fn truncate_after(&mut self, index: LogIndex) -> bool {
         let before = self.known.len();
-        self.known.retain(|configuration| configuration.id.version <= version);
+        self.known.retain(|configuration| configuration.id.index <= index);
         assert!(!self.known.is_empty(), "a committed configuration is never dropped");
         self.known.len() < before
     }
 
-    /// Commits up to `version`. Returns the superseded configurations, oldest first.
-    pub(crate) fn commit(&mut self, version: Version) -> Vec<Configuration> {
-        let committed = self.known.partition_point(|configuration| configuration.id.version <= version);
+    /// Commits up to `index`. Returns the superseded configurations, oldest first.
+    pub(crate) fn commit(&mut self, index: LogIndex) -> Vec<Configuration> {
+        let committed = self.known.partition_point(|configuration| configuration.id.index <= index);
         self.known.drain(..committed.saturating_sub(1)).collect()
     }
 
@@ -74,14 +74,14 @@ mod tests {
 
     use super::*;
 
-    fn id(version: u64) -> EntryId {
-        EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version))
+    fn id(index: u64) -> EntryId {
+        EntryId::new(Epoch::new(1, NodeId::new(1)), LogIndex::new(index))
     }
 
-    fn entry(version: u64) -> Arc<Entry> {
-        let configuration = Configuration { id: id(version), ..Configuration::UNKNOWN };
+    fn entry(index: u64) -> Arc<Entry> {
+        let configuration = Configuration { id: id(index), ..Configuration::UNKNOWN };
         let body = Body::Configure(Box::new(Reconfiguration { asked: None, configuration }));
-        Arc::new(Entry { id: id(version), body: body.into() })
+        Arc::new(Entry { id: id(index), body: body.into() })
     }
 
     fn ids(configurations: &Configurations) -> (EntryId, EntryId) {
@@ -96,10 +96,10 @@ mod tests {
         assert!(!configurations.append(&opening));
         assert!(configurations.append(&entry(5)));
         assert_eq!(ids(&configurations), (EntryId::ZERO, id(5)));
-        assert!(!configurations.truncate_after(Version::new(5)));
-        assert!(configurations.truncate_after(Version::new(4)));
+        assert!(!configurations.truncate_after(LogIndex::new(5)));
+        assert!(configurations.truncate_after(LogIndex::new(4)));
         assert_eq!(ids(&configurations), (EntryId::ZERO, id(3)));
-        assert!(configurations.truncate_after(Version::new(2)));
+        assert!(configurations.truncate_after(LogIndex::new(2)));
         assert_eq!(ids(&configurations), (EntryId::ZERO, EntryId::ZERO));
     }
 
@@ -107,11 +107,11 @@ mod tests {
     fn a_committed_configuration_supersedes_earlier_ones() {
         let mut configurations =
             Configurations::recover(Configuration::UNKNOWN, &[entry(3), entry(5), entry(7)]);
-        assert_eq!(configurations.commit(Version::new(2)), []);
-        let past = configurations.commit(Version::new(6));
+        assert_eq!(configurations.commit(LogIndex::new(2)), []);
+        let past = configurations.commit(LogIndex::new(6));
         assert_eq!(past.iter().map(|past| past.id).collect::<Vec<_>>(), [EntryId::ZERO, id(3)]);
         assert_eq!(ids(&configurations), (id(5), id(7)));
-        assert_eq!(configurations.commit(Version::new(6)), []);
+        assert_eq!(configurations.commit(LogIndex::new(6)), []);
         configurations.reset(Configuration { id: id(9), ..Configuration::UNKNOWN });
         assert_eq!(ids(&configurations), (id(9), id(9)));
     }

@@ -12,7 +12,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::MAX_ENTRIES;
-use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, ErrorCode, LogIndex, NodeId};
 
 use crate::configurations::Configurations;
 use crate::effects::{Effects, LogRecord, Notice, PersistId, Reply, Token};
@@ -48,8 +48,8 @@ pub(crate) struct Core<M: Machine> {
     /// The highest epoch seen in any message. The election must allocate a higher one.
     pub(crate) highest_seen: Epoch,
     pub(crate) log: Log<M::Payload>,
-    pub(crate) committed: Version,
-    pub(crate) applied: Version,
+    pub(crate) committed: LogIndex,
+    pub(crate) applied: LogIndex,
     pub(crate) machine: M,
     pub(crate) integrity: Integrity,
     /// The connected peers.
@@ -87,11 +87,8 @@ impl<M: Machine> Core<M> {
     ) -> Self {
         let log = Log::recover(recovered);
         let applied = machine.configuration();
-        assert!(
-            applied.id.version <= recovered.applied.version,
-            "the state has no configuration from after it"
-        );
-        machine.reset(recovered.applied.version);
+        assert!(applied.id.index <= recovered.applied.index, "the state has no configuration from after it");
+        machine.reset(recovered.applied.index);
         for entry in &recovered.unapplied {
             machine.appended(entry);
         }
@@ -113,8 +110,8 @@ impl<M: Machine> Core<M> {
             promise,
             highest_seen: promise,
             log,
-            committed: recovered.applied.version,
-            applied: recovered.applied.version,
+            committed: recovered.applied.index,
+            applied: recovered.applied.index,
             machine,
             integrity: Integrity::recover(recovered, is_sole_voter),
             links: BTreeSet::new(),
@@ -155,15 +152,15 @@ impl<M: Machine> Core<M> {
         debug_assert!(!is_reconfigured, "a caller that appends a configuration has to act upon it");
     }
 
-    /// Truncates the entries after `version`, which conflict with the leader's. Returns true if the
+    /// Truncates the entries after `index`, which conflict with the leader's. Returns true if the
     /// configuration changed.
     #[must_use]
-    pub(crate) fn truncate_after(&mut self, version: Version) -> bool {
-        for dropped in self.log.truncate_after(version) {
+    pub(crate) fn truncate_after(&mut self, index: LogIndex) -> bool {
+        for dropped in self.log.truncate_after(index) {
             self.machine.dropped(&dropped);
         }
         let is_reconfigured =
-            mutant!(DroppedConfigurationCounts => false, else self.configurations.truncate_after(version));
+            mutant!(DroppedConfigurationCounts => false, else self.configurations.truncate_after(index));
         if is_reconfigured {
             self.on_configuration_changed();
         }
@@ -177,24 +174,24 @@ impl<M: Machine> Core<M> {
         self.out.notice(Notice::Reconfigured { id });
     }
 
-    /// Commits up to `version`: applies the entries and replies to their clients.
-    pub(crate) fn commit(&mut self, version: Version) {
-        if version <= self.committed {
+    /// Commits up to `index`: applies the entries and replies to their clients.
+    pub(crate) fn commit(&mut self, index: LogIndex) {
+        if index <= self.committed {
             return;
         }
-        assert!(version <= self.log.last(), "only what is in the log can be committed");
+        assert!(index <= self.log.last(), "only what is in the log can be committed");
         let first = self.committed.next();
-        self.committed = version;
+        self.committed = index;
         self.restored_from_copies = false;
         if mutant!(DamagedApplies => true, else !self.integrity.is_damaged()) {
             self.apply_from(first);
         }
-        self.waiting.committed(version, &self.log, &mut self.out);
+        self.waiting.committed(index, &self.machine, &self.log, &mut self.out);
         self.commit_configurations();
     }
 
     /// Emits the committed entries from `first` on to be applied.
-    pub(crate) fn apply_from(&mut self, first: Version) {
+    pub(crate) fn apply_from(&mut self, first: LogIndex) {
         let mut next = first;
         let count = usize::try_from(self.committed.since(first.previous())).expect("they are in memory");
         self.out.effects.apply.reserve(count);
@@ -216,17 +213,17 @@ impl<M: Machine> Core<M> {
     }
 
     /// Entries in memory from `first` on, about `max_bytes` of them, and at least one if there is one.
-    pub(crate) fn entries_from(&self, first: Version, max_bytes: usize) -> Vec<Arc<Entry<M::Payload>>> {
+    pub(crate) fn entries_from(&self, first: LogIndex, max_bytes: usize) -> Vec<Arc<Entry<M::Payload>>> {
         let left = usize::try_from(self.log.last().since(first.previous())).unwrap_or(usize::MAX);
         let mut entries = Vec::with_capacity(left.min(USUAL_APPEND_ENTRIES));
-        let (mut bytes, mut version) = (0, first);
-        while let Some(entry) = self.log.entry(version) {
+        let (mut bytes, mut index) = (0, first);
+        while let Some(entry) = self.log.entry(index) {
             bytes += footprint(entry);
             if !entries.is_empty() && (bytes > max_bytes || entries.len() == MAX_ENTRIES) {
                 break;
             }
             entries.push(Arc::clone(entry));
-            version = version.next();
+            index = index.next();
         }
         entries
     }

@@ -12,7 +12,7 @@ use quorumkv_protocol::membership::Refusal;
 use quorumkv_protocol::mutation::{KeyMeta, Mutation, Outcome};
 use quorumkv_protocol::peer::{Compare, PeerEnvelope, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::range::KeyValue;
-use quorumkv_protocol::{EntryId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, ErrorCode, LogIndex, NodeId, Version, WriteId};
 
 /// Identifies a client request between the shell and the replica. Each is answered exactly once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -37,10 +37,10 @@ pub struct Effects<P = Mutation> {
     pub when_durable: Vec<Outgoing<P>>,
     /// Send these at once.
     pub sends: Vec<Outgoing<P>>,
-    /// Digest the state at exactly this task's version. Cancels earlier digests that are still pending.
+    /// Digest the state at exactly this task's index. Cancels earlier digests that are still pending.
     pub digest: Option<DigestTask>,
     /// Committed entries: apply them to the state in order, then report
-    /// [`Input::Applied`](crate::Input::Applied). They may lead past the version of `digest`, which the shell
+    /// [`Input::Applied`](crate::Input::Applied). They may lead past the index of `digest`, which the shell
     /// executes first.
     pub apply: Vec<Arc<Entry<P>>>,
     /// Answer these clients.
@@ -81,7 +81,7 @@ pub struct Outgoing<P = Mutation> {
 pub enum LogRecord<P = Mutation> {
     /// The highest epoch promised so far.
     Promise(Epoch),
-    /// An accepted entry. It replaces every entry at its version and after.
+    /// An accepted entry. It replaces every entry at its index and after.
     Entry(Arc<Entry<P>>),
     /// A snapshot up to this entry was installed. It invalidates all earlier records except the promise.
     Base(EntryId),
@@ -94,7 +94,7 @@ pub enum Reply {
     Written {
         /// The outcome of the write.
         outcome: Outcome,
-        /// The version of its entry.
+        /// The version after its entry.
         version: Version,
     },
     /// The result of a read.
@@ -182,8 +182,8 @@ pub struct DigestTask {
 /// Entries that are to be read from the log on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogRead {
-    /// The first version to read.
-    pub from: Version,
+    /// The first index to read.
+    pub from: LogIndex,
     /// Stop before the entries exceed this many bytes; but read at least one.
     pub max_bytes: usize,
     /// The node that needs them.
@@ -242,15 +242,15 @@ pub enum Notice {
         granted: usize,
         /// How many voters there are.
         voters: usize,
-        /// Where the best log is, if it is not this node's own, and how many versions it is ahead.
+        /// Where the best log is, if it is not this node's own, and how many entries it is ahead.
         behind: Option<(NodeId, u64)>,
     },
     /// The opening entry is committed: this node serves writes.
     Established {
         /// The epoch.
         epoch: Epoch,
-        /// The opening entry's version.
-        opening: Version,
+        /// The opening entry's index.
+        opening: LogIndex,
     },
     /// This node is no longer leader or candidate.
     SteppedDown {
@@ -271,8 +271,8 @@ pub enum Notice {
     Diverged {
         /// The replica.
         node: NodeId,
-        /// The last version that may match.
-        from: Version,
+        /// The last index that may match.
+        from: LogIndex,
     },
     /// A replica needs a snapshot.
     TooFarBehind {
@@ -322,7 +322,7 @@ pub enum Notice {
         /// The two members.
         differing: (NodeId, NodeId),
         /// The entry.
-        entry: EntryId,
+        entry: WriteId,
     },
     /// This node's state is damaged. If there are other voters, the state is quarantined until the leader's
     /// replaces it; the node still votes, which needs only the log. A sole voter keeps serving whatever is
@@ -337,15 +337,15 @@ pub enum Notice {
     Differs {
         /// The replica.
         node: NodeId,
-        /// After this version.
-        version: Version,
+        /// After this index.
+        index: LogIndex,
     },
     /// The states of the replicas differ and no quorum agrees, so the correct one is unknown.
     Undecided {
         /// The replicas, grouped by digest.
         groups: Vec<Vec<NodeId>>,
-        /// After this version.
-        version: Version,
+        /// After this index.
+        index: LogIndex,
     },
     /// A peer sent a message that no correct peer sends. It was ignored.
     ProtocolViolation {
@@ -405,7 +405,7 @@ pub enum Degraded {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
     /// The entry that wrote it.
-    pub id: EntryId,
+    pub id: WriteId,
     /// The value.
     pub value: Bytes,
     /// The key's creation, number of updates and lease.
@@ -416,7 +416,7 @@ pub struct Record {
 impl Record {
     /// The record that an entry wrote.
     #[must_use]
-    pub fn new(id: EntryId, value: Bytes) -> Self {
+    pub fn new(id: WriteId, value: Bytes) -> Self {
         let checksum = crc32c::crc32c(&value);
         Self { id, value, meta: KeyMeta::default(), checksum }
     }

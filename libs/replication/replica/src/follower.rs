@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::peer::{Append, PeerMessage, VoteReply};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::effects::Notice;
@@ -21,21 +21,21 @@ pub(crate) struct Follower {
     pub(crate) heard: Timestamp,
     /// When this node last checked its membership after a long silence of the leader.
     pub(crate) inquired: Timestamp,
-    /// The leader's last reported version.
-    pub(crate) last: Version,
-    /// The highest commit version reported by this leader or an earlier one.
-    pub(crate) committed: Version,
+    /// The leader's last reported index.
+    pub(crate) last: LogIndex,
+    /// The highest commit index reported by this leader or an earlier one.
+    pub(crate) committed: LogIndex,
     /// Up to here the log is known to equal the leader's.
-    pub(crate) matched: Version,
-    /// A reported commit version that is not applied yet, and the time of the report.
-    awaited: Option<(Version, Timestamp)>,
-    /// The time of the last report whose commit version is applied.
+    pub(crate) matched: LogIndex,
+    /// A reported commit index that is not applied yet, and the time of the report.
+    awaited: Option<(LogIndex, Timestamp)>,
+    /// The time of the last report whose commit index is applied.
     pub(crate) fresh: Option<Timestamp>,
 }
 
 /// The position of an append in the log: the preceding entry and the entries not committed locally. On a
-/// conflict: the version at which the logs differ, and the last entry at or before it that may match.
-pub(crate) type Placement<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (Version, EntryId)>;
+/// conflict: the index at which the logs differ, and the last entry at or before it that may match.
+pub(crate) type Placement<P> = Result<(EntryId, Vec<Arc<Entry<P>>>), (LogIndex, EntryId)>;
 
 impl Follower {
     /// Resets the follower for a newly promised epoch, keeping only the former leader's position.
@@ -54,22 +54,27 @@ impl Follower {
         }
     }
 
-    /// Records the leader's last version and commit version.
-    pub(crate) fn on_leader_position(&mut self, last: Version, committed: Version, now: Timestamp) {
+    /// Records the leader's last index and commit index.
+    pub(crate) fn on_leader_position(&mut self, last: LogIndex, committed: LogIndex, now: Timestamp) {
         self.last = last;
         self.awaited.get_or_insert((committed, now));
     }
 
-    /// Updates the freshness of the state once the awaited commit version is applied.
-    pub(crate) fn refresh(&mut self, applied: Version) {
+    /// Updates the freshness of the state once the awaited commit index is applied.
+    pub(crate) fn refresh(&mut self, applied: LogIndex) {
         if let Some((_, reported)) = self.awaited.take_if(|(committed, _)| *committed <= applied) {
             self.fresh = Some(reported);
         }
     }
 
-    /// Adopts the leader's commit version, as far as the logs are known to match. While a snapshot
+    /// Adopts the leader's commit index, as far as the logs are known to match. While a snapshot
     /// `is_installing`, no match is known.
-    pub(crate) fn commit<M: Machine>(&mut self, core: &mut Core<M>, committed: Version, is_installing: bool) {
+    pub(crate) fn commit<M: Machine>(
+        &mut self,
+        core: &mut Core<M>,
+        committed: LogIndex,
+        is_installing: bool,
+    ) {
         self.last = self.last.max(committed);
         self.committed = self.committed.max(committed);
         if is_installing {
@@ -83,7 +88,7 @@ impl Follower {
 impl<M: Machine> Core<M> {
     /// Locates an append in the log.
     pub(crate) fn place(&mut self, append: Append<M::Payload>) -> Placement<M::Payload> {
-        let at = append.previous.version;
+        let at = append.previous.index;
         // `contradicts_commit` has compared the committed entry, if the append reaches it. If not, only a deposed
         // leader can lack that entry, and no quorum joins this node's acknowledgement.
         let differs = at > self.committed && !self.log.holds(append.previous);
@@ -93,7 +98,7 @@ impl<M: Machine> Core<M> {
             return Err((at, self.log.last_possible_match(append.previous).unwrap_or(self.log.base())));
         }
         let previous = if at > self.committed { append.previous } else { self.committed_id() };
-        let entries = append.entries.into_iter().filter(|entry| entry.id.version > previous.version);
+        let entries = append.entries.into_iter().filter(|entry| entry.id.index > previous.index);
         Ok((previous, entries.collect()))
     }
 
@@ -102,7 +107,7 @@ impl<M: Machine> Core<M> {
         &mut self,
         to: NodeId,
         correlation: u64,
-        durable: Option<Version>,
+        durable: Option<LogIndex>,
         reply: PeerMessage<M::Payload>,
     ) {
         let is_unsynced = durable.is_some_and(|durable| durable > self.log.durable());
@@ -138,14 +143,14 @@ impl<M: Machine> Core<M> {
     /// it (docs/decisions/0003-state-ahead-of-log.md).
     pub(crate) fn contradicts_commit(&self, previous: EntryId, entries: &[Arc<Entry<M::Payload>>]) -> bool {
         let committed = self.committed_id();
-        let differs = previous.version == committed.version && previous != committed;
+        let differs = previous.index == committed.index && previous != committed;
         if mutant!(CommittedEntryNotCompared => false, else differs) {
             return true;
         }
         entries.iter().any(|entry| {
             let id = entry.id;
-            (id.version == committed.version && id != committed)
-                || (id.version > committed.version && id.epoch < committed.epoch)
+            (id.index == committed.index && id != committed)
+                || (id.index > committed.index && id.epoch < committed.epoch)
         })
     }
 

@@ -10,7 +10,7 @@ use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::ChangeRequest;
 use quorumkv_protocol::mutation::{MAX_EFFECTS, Mutation};
 use quorumkv_protocol::peer::{Digest, PeerEnvelope, SnapshotChunk};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use crate::effects::{LogRead, PersistId, Token};
 use crate::proposal::Proposal;
@@ -37,7 +37,7 @@ pub enum Input<P = Mutation, R = Proposal> {
     PeerProtocol {
         /// The peer.
         node: NodeId,
-        /// The version.
+        /// The index.
         protocol: u16,
     },
     /// The link to a peer broke, so messages that were sent over it may be lost.
@@ -50,7 +50,7 @@ pub enum Input<P = Mutation, R = Proposal> {
     /// Everything up to and including this batch of [`Effects::log`](crate::Effects::log) is durable.
     Persisted(PersistId),
     /// The state holds everything up to here.
-    Applied(Version),
+    Applied(LogIndex),
     /// The log on disk was trimmed: this entry is the one before the first that it still holds.
     Trimmed(EntryId),
     /// The election chose this node, and allocated to it an epoch with this counter.
@@ -121,7 +121,7 @@ pub enum Input<P = Mutation, R = Proposal> {
     LogRead {
         /// The read that was asked for.
         read: LogRead,
-        /// The entries, in order from the version asked for; none if the log no longer has it.
+        /// The entries, in order from the index asked for; none if the log no longer has it.
         entries: Vec<Arc<Entry<P>>>,
     },
     /// A chunk of the state was read, as [`Task::ReadChunk`](crate::Task::ReadChunk) asked.
@@ -170,8 +170,8 @@ pub struct Recovered<P = Mutation> {
     pub promise: Epoch,
     /// The entry before the first that the log holds.
     pub base: EntryId,
-    /// The epochs of the entries that the log holds: each with its first version, in order.
-    pub epochs: Vec<(Epoch, Version)>,
+    /// The epochs of the entries that the log holds: each with its first index, in order.
+    pub epochs: Vec<(Epoch, LogIndex)>,
     /// The last entry that the log holds; equal to `base` if it holds none.
     pub last: EntryId,
     /// The last entry that the state has applied.
@@ -261,7 +261,7 @@ pub struct Settings {
     pub compare: Duration,
     /// Bytes of keys and values in one part.
     pub compare_bytes: u32,
-    /// The maximum lag, in versions, at which a learner can be promoted.
+    /// The maximum lag, in indexes, at which a learner can be promoted.
     pub catch_up: u64,
     /// How often the leader logs the remaining time of leases that are not being renewed, unless there are very
     /// many. A takeover extends such a lease by about this long.

@@ -5,7 +5,7 @@
 //! not lead, and applies nothing until it has pulled the leader's full state.
 
 use quorumkv_protocol::peer::{Compare, Compared, Digest, MAX_COMPARED_BYTES};
-use quorumkv_protocol::{Epoch, Version};
+use quorumkv_protocol::{Epoch, LogIndex};
 
 use crate::effects::Damage;
 use crate::input::Recovered;
@@ -13,9 +13,9 @@ use crate::input::Recovered;
 /// This node's knowledge of damage to its own state.
 #[derive(Debug, Default)]
 pub(crate) struct Integrity {
-    /// While the state is damaged: the commit version at the time of detection. No later entry is being
+    /// While the state is damaged: the commit index at the time of detection. No later entry is being
     /// applied.
-    damaged: Option<Version>,
+    damaged: Option<LogIndex>,
     /// The kind of damage, if it was detected since this node started.
     damage: Option<Damage>,
     /// Damage that was found and not acted upon yet.
@@ -30,7 +30,7 @@ pub(crate) struct Integrity {
 impl Integrity {
     /// The integrity of a node that has just started. If it is the only voter, no other could repair it.
     pub(crate) fn recover<P>(recovered: &Recovered<P>, is_sole_voter: bool) -> Self {
-        let damaged = (recovered.damaged && !is_sole_voter).then_some(recovered.applied.version);
+        let damaged = (recovered.damaged && !is_sole_voter).then_some(recovered.applied.index);
         let found = (recovered.damaged && is_sole_voter).then_some(Damage::Unreadable);
         Self { damaged, found, ..Self::default() }
     }
@@ -49,19 +49,19 @@ impl Integrity {
         self.is_damaged() && self.damage != Some(Damage::Unreadable)
     }
 
-    /// Whether a snapshot of this version would replace everything of the damaged state.
-    pub(crate) fn is_repaired_by(&self, snapshot: Version) -> bool {
+    /// Whether a snapshot of this index would replace everything of the damaged state.
+    pub(crate) fn is_repaired_by(&self, snapshot: LogIndex) -> bool {
         self.damaged.is_some_and(|floor| snapshot >= floor)
     }
 
     /// Records the leader's comparison request. Returns true if this node must compute a digest.
-    pub(crate) fn ask(&mut self, epoch: Epoch, compare: &Compare, committed: Version) -> bool {
+    pub(crate) fn ask(&mut self, epoch: Epoch, compare: &Compare, committed: LogIndex) -> bool {
         let requested = Some((epoch, compare.round));
         if self.requested == requested {
             return false;
         }
         (self.requested, self.digest) = (requested, None);
-        let is_past = committed > compare.version;
+        let is_past = committed > compare.index;
         !is_past && !self.is_damaged() && compare.bytes <= MAX_COMPARED_BYTES
     }
 
@@ -102,7 +102,7 @@ impl Integrity {
     }
 
     /// Quarantines the state. Entries up to `committed` may still be queued for applying.
-    pub(crate) fn quarantine(&mut self, damage: Damage, committed: Version) {
+    pub(crate) fn quarantine(&mut self, damage: Damage, committed: LogIndex) {
         self.damaged = Some(committed);
         self.damage = Some(damage);
         self.digest = None;

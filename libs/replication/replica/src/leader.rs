@@ -8,7 +8,7 @@ use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::{Heartbeat, HeartbeatReply, PeerMessage, Propagate};
-use quorumkv_protocol::{Encoded, EntryId, Epoch, ErrorCode, NodeId, Version};
+use quorumkv_protocol::{Encoded, EntryId, Epoch, ErrorCode, LogIndex, NodeId};
 
 use crate::admission::{InFlightValues, value_bytes};
 use crate::comparison::Comparison;
@@ -23,8 +23,8 @@ use crate::time::Timestamp;
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub(crate) epoch: Epoch,
-    /// The version of the epoch's opening entry.
-    pub(crate) opening: Version,
+    /// The index of the epoch's opening entry.
+    pub(crate) opening: LogIndex,
     pub(crate) established: bool,
     /// All other members, and those that are being removed.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
@@ -40,9 +40,9 @@ pub(crate) struct Leader {
 impl Leader {
     pub(crate) fn new(
         epoch: Epoch,
-        opening: Version,
+        opening: LogIndex,
         peers: &[NodeId],
-        next: Version,
+        next: LogIndex,
         now: Timestamp,
         compared: Timestamp,
     ) -> Self {
@@ -180,18 +180,17 @@ impl Leader {
         let entry = core.next_entry(payload);
         let id = entry.id;
         if is_large {
-            self.in_flight.add(id.version, bytes, core.now);
+            self.in_flight.add(id.index, bytes, core.now);
         }
-        mutant!(RejectionAnsweredEarly => if matches!(crate::waiting::written(&entry), Reply::Written { outcome: quorumkv_protocol::mutation::Outcome::Rejected(_), .. }) {
-            core.out.answer(token, crate::waiting::written(&entry));
-            return core.append_own(entry);
+        core.append_own(Arc::clone(&entry));
+        mutant!(RejectionAnsweredEarly => if let reply @ Reply::Written { outcome: quorumkv_protocol::mutation::Outcome::Rejected(_), .. } = crate::waiting::written(&entry, &core.machine, &core.log) {
+            return core.out.answer(token, reply);
         });
-        mutant!(AnsweredBeforeCommit => core.out.answer(token, crate::waiting::written(&entry)),
+        mutant!(AnsweredBeforeCommit => core.out.answer(token, crate::waiting::written(&entry, &core.machine, &core.log)),
             else core.waiting.add(token, id, asked, deadline));
-        core.append_own(entry);
     }
 
-    /// Advances the commit version and replicates to all peers. Returns true if the configuration changed.
+    /// Advances the commit index and replicates to all peers. Returns true if the configuration changed.
     pub(crate) fn drive<M: Machine>(&mut self, core: &mut Core<M>) -> bool {
         self.advance_commit(core);
         self.admit(core);
@@ -222,22 +221,26 @@ impl Leader {
         let durable_at = |voter: &Member| match self.progress.get(&voter.node) {
             Some(progress) => progress.matched,
             None if voter.node == core.me => own,
-            None => Version::ZERO,
+            None => LogIndex::ZERO,
         };
-        let mut durable: Vec<Version> = configuration.voters.iter().map(durable_at).collect();
+        let mut durable: Vec<LogIndex> = configuration.voters.iter().map(durable_at).collect();
         mutant!(LearnersCount => durable.extend(configuration.learners.iter().map(durable_at)));
         durable.sort_unstable_by(|a, b| b.cmp(a));
-        let version = durable[configuration.quorum() - 1];
-        let is_own = mutant!(CommitsOldEpochByCounting => true, else version >= self.opening);
-        if version <= core.committed || !is_own {
+        let index = durable[configuration.quorum() - 1];
+        let is_own = mutant!(CommitsOldEpochByCounting => true, else index >= self.opening);
+        if index <= core.committed || !is_own {
             return;
         }
         let (epoch, opening) = (self.epoch, self.opening);
         let newly_established = !self.established;
         self.established = true;
-        core.commit(version);
+        core.commit(index);
         if newly_established {
             core.out.notice(Notice::Established { epoch, opening });
+            // The upgrade precedes the waiting writes, so that a new cluster counts its versions from the first.
+            if mutant!(FirstWritePrecedesUpgrade => false, else core.can_upgrade()) {
+                self.drive_machine(core);
+            }
         }
         // A leader whose own removal is committed takes no more writes.
         if newly_established && core.removed.is_none() {
@@ -277,7 +280,7 @@ impl Leader {
             self.comparison.on_reply(from, compared);
         }
         let Phase::Restoring { notified } = &mut progress.phase else { return };
-        if reply.durable.version >= core.log.base().version && core.log.holds(reply.durable) {
+        if reply.durable.index >= core.log.base().index && core.log.holds(reply.durable) {
             progress.probe_after(reply.durable);
         } else if !reply.restoring && core.now.since(*notified) >= resend {
             *notified = core.now;

@@ -1,4 +1,4 @@
-//! The replica's view of its log: the id at each version, the durable prefix, and the entries still needed in
+//! The replica's view of its log: the id at each index, the durable prefix, and the entries still needed in
 //! memory.
 
 use std::collections::VecDeque;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::{EntryId, Epoch, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex};
 
 use crate::effects::PersistId;
 use crate::input::Recovered;
@@ -21,16 +21,16 @@ const ENTRY_OVERHEAD: usize = 200;
 pub struct Log<P = Mutation> {
     /// The entry before the first.
     base: EntryId,
-    /// Each epoch after `base` with the first version that it wrote, in order.
-    runs: VecDeque<(Epoch, Version)>,
-    last: Version,
+    /// Each epoch after `base` with the first index that it wrote, in order.
+    runs: VecDeque<(Epoch, LogIndex)>,
+    last: LogIndex,
     /// Entries up to `last`: at least those that are not applied yet.
     tail: VecDeque<Arc<Entry<P>>>,
     tail_bytes: usize,
     /// Everything up to here is on disk.
-    durable: Version,
-    /// Batches being persisted, each with the version up to which it makes the log durable.
-    persisting: VecDeque<(PersistId, Version)>,
+    durable: LogIndex,
+    /// Batches being persisted, each with the index up to which it makes the log durable.
+    persisting: VecDeque<(PersistId, LogIndex)>,
 }
 
 impl<P: Payload> Log<P> {
@@ -40,10 +40,10 @@ impl<P: Payload> Log<P> {
         let mut log = Self {
             base: recovered.base,
             runs: recovered.epochs.iter().copied().collect(),
-            last: recovered.last.version,
+            last: recovered.last.index,
             tail: VecDeque::new(),
             tail_bytes: 0,
-            durable: recovered.last.version,
+            durable: recovered.last.index,
             persisting: VecDeque::new(),
         };
         for entry in &recovered.unapplied {
@@ -58,13 +58,13 @@ impl<P: Payload> Log<P> {
         self.base
     }
 
-    /// The version of the last entry.
+    /// The index of the last entry.
     #[must_use]
-    pub const fn last(&self) -> Version {
+    pub const fn last(&self) -> LogIndex {
         self.last
     }
 
-    pub(crate) const fn durable(&self) -> Version {
+    pub(crate) const fn durable(&self) -> LogIndex {
         self.durable
     }
 
@@ -72,44 +72,44 @@ impl<P: Payload> Log<P> {
         self.id_at(self.last).expect("the last entry has an id")
     }
 
-    /// The id of the entry at `version`; `None` before `base` and after `last`.
-    pub(crate) fn id_at(&self, version: Version) -> Option<EntryId> {
-        if version == self.base.version {
+    /// The id of the entry at `index`; `None` before `base` and after `last`.
+    pub(crate) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
+        if index == self.base.index {
             return Some(self.base);
         }
-        if version < self.base.version || version > self.last {
+        if index < self.base.index || index > self.last {
             return None;
         }
-        let after = self.runs.partition_point(|&(_, first)| first <= version);
+        let after = self.runs.partition_point(|&(_, first)| first <= index);
         let (epoch, _) = self.runs[after - 1];
-        Some(EntryId::new(epoch, version))
+        Some(EntryId::new(epoch, index))
     }
 
     /// Whether this log holds the entry.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
-        self.id_at(id.version) == Some(id)
+        self.id_at(id.index) == Some(id)
     }
 
-    /// The last entry of this log that may also be in a log containing `id`: at or before `id`'s version and
+    /// The last entry of this log that may also be in a log containing `id`: at or before `id`'s index and
     /// in no later epoch, because epochs never decrease along a log. `None` if that would precede `base`.
     pub(crate) fn last_possible_match(&self, id: EntryId) -> Option<EntryId> {
         // The first run that is too new ends the part in which to look.
         let runs = self.runs.partition_point(|&(epoch, _)| epoch <= id.epoch);
         let end = self.runs.get(runs).map_or(self.last, |&(_, first)| first.previous());
-        self.id_at(end.min(id.version)).filter(|here| here.epoch <= id.epoch)
+        self.id_at(end.min(id.index)).filter(|here| here.epoch <= id.epoch)
     }
 
-    /// The entry at `version`, if it is in memory.
+    /// The entry at `index`, if it is in memory.
     #[must_use]
-    pub fn entry(&self, version: Version) -> Option<&Arc<Entry<P>>> {
+    pub fn entry(&self, index: LogIndex) -> Option<&Arc<Entry<P>>> {
         let start = self.last.get() - self.tail.len() as u64;
-        let index = version.get().checked_sub(start + 1)?;
+        let index = index.get().checked_sub(start + 1)?;
         self.tail.get(usize::try_from(index).ok()?)
     }
 
-    /// The first version whose entry is in memory.
-    pub(crate) fn first_in_memory(&self) -> Version {
-        Version::new(self.last.get() - self.tail.len() as u64).next()
+    /// The first index whose entry is in memory.
+    pub(crate) fn first_in_memory(&self) -> LogIndex {
+        LogIndex::new(self.last.get() - self.tail.len() as u64).next()
     }
 
     /// The bytes that the entries in memory take, roughly.
@@ -117,36 +117,36 @@ impl<P: Payload> Log<P> {
         self.tail_bytes
     }
 
-    /// Appends the entry with the next version.
+    /// Appends the entry with the next index.
     pub fn append(&mut self, entry: Arc<Entry<P>>) {
-        assert_eq!(entry.id.version, self.last.next(), "entries are appended without gaps");
+        assert_eq!(entry.id.index, self.last.next(), "entries are appended without gaps");
         let epoch = entry.id.epoch;
         assert!(epoch >= self.last_id().epoch, "epochs never decrease along a log");
         if self.runs.back().is_none_or(|&(newest, _)| newest != epoch) {
-            self.runs.push_back((epoch, entry.id.version));
+            self.runs.push_back((epoch, entry.id.index));
         }
-        self.last = entry.id.version;
+        self.last = entry.id.index;
         self.tail_bytes += footprint(&entry);
         self.tail.push_back(entry);
     }
 
-    /// Drops every entry after `version`; returns them, newest first.
-    pub fn truncate_after(&mut self, version: Version) -> Vec<Arc<Entry<P>>> {
+    /// Drops every entry after `index`; returns them, newest first.
+    pub fn truncate_after(&mut self, index: LogIndex) -> Vec<Arc<Entry<P>>> {
         let mut dropped = Vec::new();
-        while self.last > version {
+        while self.last > index {
             let entry =
                 self.tail.pop_back().expect("entries that can be dropped are not applied, so in memory");
             self.tail_bytes -= footprint(&entry);
             self.last = self.last.previous();
             dropped.push(entry);
         }
-        while self.runs.back().is_some_and(|&(_, first)| first > version) {
+        while self.runs.back().is_some_and(|&(_, first)| first > index) {
             self.runs.pop_back();
         }
         mutant!(TruncationKeepsDurable => return dropped);
-        self.durable = self.durable.min(version);
+        self.durable = self.durable.min(index);
         for (_, upto) in &mut self.persisting {
-            *upto = (*upto).min(version);
+            *upto = (*upto).min(index);
         }
         dropped
     }
@@ -154,36 +154,36 @@ impl<P: Payload> Log<P> {
     /// Resets the log after a snapshot, which makes everything up to `base` durable in the state.
     pub(crate) fn reset(&mut self, base: EntryId) {
         self.base = base;
-        self.last = base.version;
-        self.durable = base.version;
+        self.last = base.index;
+        self.durable = base.index;
         self.runs.clear();
         self.tail.clear();
         self.tail_bytes = 0;
         for (_, upto) in &mut self.persisting {
-            *upto = base.version;
+            *upto = base.index;
         }
     }
 
     /// Forgets ids up to `base`, which is no longer on disk.
     pub(crate) fn trim(&mut self, base: EntryId) {
-        if base.version <= self.base.version || !self.holds(base) {
+        if base.index <= self.base.index || !self.holds(base) {
             return;
         }
-        while self.runs.get(1).is_some_and(|&(_, first)| first <= base.version.next()) {
+        while self.runs.get(1).is_some_and(|&(_, first)| first <= base.index.next()) {
             self.runs.pop_front();
         }
-        if base.version == self.last {
+        if base.index == self.last {
             self.runs.clear();
         } else if let Some(run) = self.runs.front_mut() {
-            run.1 = run.1.max(base.version.next());
+            run.1 = run.1.max(base.index.next());
         }
         self.base = base;
         // Trimmed entries are in the durable state, whether or not the log has reported its sync yet.
-        self.durable = self.durable.max(base.version);
+        self.durable = self.durable.max(base.index);
     }
 
     /// Releases entries from memory, oldest first, until the cache fits; never one after `applied`.
-    pub(crate) fn release(&mut self, applied: Version, cache_bytes: usize) {
+    pub(crate) fn release(&mut self, applied: LogIndex, cache_bytes: usize) {
         while self.tail_bytes > cache_bytes && self.first_in_memory() <= applied {
             let Some(entry) = self.tail.pop_front() else { return };
             self.tail_bytes -= footprint(&entry);
@@ -222,7 +222,7 @@ pub(crate) fn is_valid_sequence<P: Payload>(
 ) -> bool {
     let mut last = previous;
     entries.iter().all(|entry| {
-        let follows = entry.id.version.get().checked_sub(1) == Some(last.version.get())
+        let follows = entry.id.index.get().checked_sub(1) == Some(last.index.get())
             && entry.id.epoch >= last.epoch
             && epochs.contains(&entry.id.epoch)
             && entry.is_applicable();

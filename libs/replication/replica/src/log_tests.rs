@@ -11,15 +11,15 @@ fn epoch(counter: u64) -> Epoch {
     Epoch::new(counter, NodeId::new(counter % 3))
 }
 
-fn id(counter: u64, version: u64) -> EntryId {
-    EntryId::new(if counter == 0 { Epoch::ZERO } else { epoch(counter) }, Version::new(version))
+fn id(counter: u64, index: u64) -> EntryId {
+    EntryId::new(if counter == 0 { Epoch::ZERO } else { epoch(counter) }, LogIndex::new(index))
 }
 
 fn entry(id: EntryId) -> Arc<Entry> {
     Arc::new(Entry { id, body: Body::Open.into() })
 }
 
-/// A log with an entry for each of these epochs, from version 1 on.
+/// A log with an entry for each of these epochs, from index 1 on.
 fn log(counters: &[u64]) -> Log {
     let mut log = Log::recover(&Recovered::fresh());
     for &counter in counters {
@@ -32,15 +32,15 @@ fn log(counters: &[u64]) -> Log {
 fn a_fresh_log_holds_only_its_base() {
     let log = log(&[]);
     assert_eq!((log.base(), log.last_id()), (EntryId::ZERO, EntryId::ZERO));
-    assert_eq!(log.id_at(Version::new(1)), None);
-    assert_eq!(log.entry(Version::ZERO), None);
+    assert_eq!(log.id_at(LogIndex::new(1)), None);
+    assert_eq!(log.entry(LogIndex::ZERO), None);
     assert!(log.holds(EntryId::ZERO));
 }
 
 #[test]
-fn every_version_has_the_id_of_its_run() {
+fn every_index_has_the_id_of_its_run() {
     let log = log(&[1, 1, 4, 4, 5]);
-    let ids: Vec<EntryId> = (0..=5).filter_map(|version| log.id_at(Version::new(version))).collect();
+    let ids: Vec<EntryId> = (0..=5).filter_map(|index| log.id_at(LogIndex::new(index))).collect();
     assert_eq!(ids, [id(0, 0), id(1, 1), id(1, 2), id(4, 3), id(4, 4), id(5, 5)]);
     assert_eq!(log.last_id(), id(5, 5));
     assert!(log.holds(id(4, 3)) && !log.holds(id(1, 3)) && !log.holds(id(5, 6)));
@@ -50,7 +50,7 @@ fn every_version_has_the_id_of_its_run() {
 fn truncation_returns_what_it_drops_newest_first() {
     let mut log = log(&[1, 1, 4, 5]);
     let dropped: Vec<EntryId> =
-        log.truncate_after(Version::new(1)).iter().map(|dropped| dropped.id).collect();
+        log.truncate_after(LogIndex::new(1)).iter().map(|dropped| dropped.id).collect();
     assert_eq!(dropped, [id(5, 4), id(4, 3), id(1, 2)]);
     assert_eq!(log.last_id(), id(1, 1));
     log.append(entry(id(2, 2)));
@@ -82,25 +82,25 @@ fn a_batch_makes_durable_what_was_appended_before_it() {
     log.persisting(PersistId(1));
     log.append(entry(id(1, 3)));
     log.persisting(PersistId(2));
-    assert_eq!(log.durable(), Version::ZERO);
+    assert_eq!(log.durable(), LogIndex::ZERO);
     log.persisted(PersistId(1));
-    assert_eq!(log.durable(), Version::new(2));
+    assert_eq!(log.durable(), LogIndex::new(2));
     log.persisted(PersistId(2));
-    assert_eq!(log.durable(), Version::new(3));
+    assert_eq!(log.durable(), LogIndex::new(3));
 }
 
 #[test]
 fn a_batch_from_before_a_truncation_does_not_make_replacements_durable() {
     let mut log = log(&[1, 1, 1]);
     log.persisting(PersistId(1));
-    log.truncate_after(Version::new(1));
+    log.truncate_after(LogIndex::new(1));
     log.append(entry(id(2, 2)));
     log.append(entry(id(2, 3)));
     log.persisting(PersistId(2));
     log.persisted(PersistId(1));
-    assert_eq!(log.durable(), Version::new(1), "the batch wrote other entries at 2 and 3");
+    assert_eq!(log.durable(), LogIndex::new(1), "the batch wrote other entries at 2 and 3");
     log.persisted(PersistId(2));
-    assert_eq!(log.durable(), Version::new(3));
+    assert_eq!(log.durable(), LogIndex::new(3));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_batch_from_before_a_snapshot_does_not_make_later_entries_durable() {
     log.reset(id(3, 2));
     log.append(entry(id(3, 3)));
     log.persisted(PersistId(1));
-    assert_eq!(log.durable(), Version::new(2));
+    assert_eq!(log.durable(), LogIndex::new(2));
     assert_eq!((log.base(), log.last_id()), (id(3, 2), id(3, 3)));
 }
 
@@ -119,7 +119,7 @@ fn what_was_trimmed_is_durable_in_the_state() {
     let mut log = log(&[1, 1, 2]);
     log.persisting(PersistId(1));
     log.trim(id(1, 2));
-    assert_eq!(log.durable(), Version::new(2));
+    assert_eq!(log.durable(), LogIndex::new(2));
     assert_eq!(log.id_at(log.durable()), Some(id(1, 2)));
 }
 
@@ -135,14 +135,14 @@ fn a_log_cannot_be_trimmed_to_an_entry_that_it_does_not_hold() {
 #[test]
 fn only_applied_entries_are_evicted() {
     let mut log = log(&[1, 1, 1, 1]);
-    log.release(Version::new(2), 0);
-    assert_eq!(log.first_in_memory(), Version::new(3));
-    assert_eq!(log.entry(Version::new(2)), None);
-    assert_eq!(log.entry(Version::new(3)).map(|entry| entry.id), Some(id(1, 3)));
+    log.release(LogIndex::new(2), 0);
+    assert_eq!(log.first_in_memory(), LogIndex::new(3));
+    assert_eq!(log.entry(LogIndex::new(2)), None);
+    assert_eq!(log.entry(LogIndex::new(3)).map(|entry| entry.id), Some(id(1, 3)));
     assert_eq!(log.memory_bytes(), 2 * footprint(&entry(id(1, 1))));
     assert!(log.holds(id(1, 2)), "its id is still known");
-    log.release(Version::new(4), footprint(&entry(id(1, 1))));
-    assert_eq!(log.first_in_memory(), Version::new(4), "one entry fits the cache");
+    log.release(LogIndex::new(4), footprint(&entry(id(1, 1))));
+    assert_eq!(log.first_in_memory(), LogIndex::new(4), "one entry fits the cache");
 }
 
 /// The same log as a plain list.
@@ -150,13 +150,13 @@ fn only_applied_entries_are_evicted() {
 struct Naive {
     base: EntryId,
     ids: Vec<EntryId>,
-    durable: Version,
-    persisting: Vec<(u64, Version)>,
+    durable: LogIndex,
+    persisting: Vec<(u64, LogIndex)>,
 }
 
 impl Naive {
     fn new() -> Self {
-        Self { base: EntryId::ZERO, ids: Vec::new(), durable: Version::ZERO, persisting: Vec::new() }
+        Self { base: EntryId::ZERO, ids: Vec::new(), durable: LogIndex::ZERO, persisting: Vec::new() }
     }
 
     fn known(&self) -> impl DoubleEndedIterator<Item = EntryId> {
@@ -167,15 +167,15 @@ impl Naive {
         self.known().next_back().expect("there is always the base")
     }
 
-    fn cut(&mut self, version: Version) {
-        self.ids.retain(|id| id.version <= version);
-        self.limit_durable(version);
+    fn cut(&mut self, index: LogIndex) {
+        self.ids.retain(|id| id.index <= index);
+        self.limit_durable(index);
     }
 
-    fn limit_durable(&mut self, version: Version) {
-        self.durable = self.durable.min(version);
+    fn limit_durable(&mut self, index: LogIndex) {
+        self.durable = self.durable.min(index);
         for (_, upto) in &mut self.persisting {
-            *upto = (*upto).min(version);
+            *upto = (*upto).min(index);
         }
     }
 }
@@ -186,7 +186,7 @@ enum Step {
     Append { epochs_later: u64 },
     Truncate { part: u64 },
     Trim { part: u64 },
-    Reset { epochs_later: u64, versions_later: u64 },
+    Reset { epochs_later: u64, indexes_later: u64 },
     Persist,
     Persisted { part: u64 },
     Release { part: u64, entries: usize },
@@ -198,17 +198,17 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..8u64).prop_map(|part| Step::Truncate { part }),
         1 => (0..8u64).prop_map(|part| Step::Trim { part }),
         1 => (0..2u64, 0..3u64)
-            .prop_map(|(epochs_later, versions_later)| Step::Reset { epochs_later, versions_later }),
+            .prop_map(|(epochs_later, indexes_later)| Step::Reset { epochs_later, indexes_later }),
         3 => Just(Step::Persist),
         2 => (0..8u64).prop_map(|part| Step::Persisted { part }),
         1 => (0..8u64, 0..4usize).prop_map(|(part, entries)| Step::Release { part, entries }),
     ]
 }
 
-/// Some version from the base to the last; `part` is in eighths.
-fn somewhere(naive: &Naive, part: u64) -> Version {
-    let (base, last) = (naive.base.version.get(), naive.last().version.get());
-    Version::new(base + (last - base) * part / 7)
+/// Some index from the base to the last; `part` is in eighths.
+fn somewhere(naive: &Naive, part: u64) -> LogIndex {
+    let (base, last) = (naive.base.index.get(), naive.last().index.get());
+    LogIndex::new(base + (last - base) * part / 7)
 }
 
 /// Both logs, and what has to be known beside them to take only permitted steps.
@@ -217,7 +217,7 @@ struct Pair {
     naive: Naive,
     batch: u64,
     /// Entries up to here may have left the memory, so the log is never truncated below.
-    released: Version,
+    released: LogIndex,
 }
 
 impl Pair {
@@ -227,55 +227,55 @@ impl Pair {
         match *step {
             Step::Append { epochs_later } => {
                 let counter = (last.epoch.counter() + epochs_later).max(1);
-                let next = id(counter, last.version.get() + 1);
+                let next = id(counter, last.index.get() + 1);
                 log.append(entry(next));
                 naive.ids.push(next);
             }
             Step::Truncate { part } => {
-                let version = somewhere(naive, part).max(self.released);
-                log.truncate_after(version);
-                naive.cut(version);
+                let index = somewhere(naive, part).max(self.released);
+                log.truncate_after(index);
+                naive.cut(index);
             }
             Step::Trim { part } => {
-                let version = somewhere(naive, part);
-                let base = naive.known().find(|id| id.version == version).expect("it lies within the log");
+                let index = somewhere(naive, part);
+                let base = naive.known().find(|id| id.index == index).expect("it lies within the log");
                 log.trim(base);
                 naive.base = base;
-                naive.ids.retain(|id| id.version > version);
-                naive.durable = naive.durable.max(version);
-                self.released = self.released.max(version);
+                naive.ids.retain(|id| id.index > index);
+                naive.durable = naive.durable.max(index);
+                self.released = self.released.max(index);
             }
-            Step::Reset { epochs_later, versions_later } => {
+            Step::Reset { epochs_later, indexes_later } => {
                 let counter = (last.epoch.counter() + epochs_later).max(1);
-                let base = id(counter, last.version.get() + versions_later);
+                let base = id(counter, last.index.get() + indexes_later);
                 log.reset(base);
                 *naive = Naive {
                     base,
                     ids: Vec::new(),
-                    durable: base.version,
+                    durable: base.index,
                     persisting: std::mem::take(&mut naive.persisting),
                 };
                 for (_, upto) in &mut naive.persisting {
-                    *upto = base.version;
+                    *upto = base.index;
                 }
-                self.released = base.version;
+                self.released = base.index;
             }
             Step::Persist => {
                 self.batch += 1;
                 log.persisting(PersistId(self.batch));
-                naive.persisting.push((self.batch, last.version));
+                naive.persisting.push((self.batch, last.index));
             }
             Step::Persisted { part } => {
                 let upto = self.batch * part / 7;
                 log.persisted(PersistId(upto));
-                for (_, version) in naive.persisting.extract_if(.., |(batch, _)| *batch <= upto) {
-                    naive.durable = naive.durable.max(version);
+                for (_, index) in naive.persisting.extract_if(.., |(batch, _)| *batch <= upto) {
+                    naive.durable = naive.durable.max(index);
                 }
             }
             Step::Release { part, entries } => {
-                let version = somewhere(naive, part);
-                log.release(version, entries * footprint(&entry(EntryId::ZERO)));
-                self.released = self.released.max(version);
+                let index = somewhere(naive, part);
+                log.release(index, entries * footprint(&entry(EntryId::ZERO)));
+                self.released = self.released.max(index);
             }
         }
     }
@@ -284,19 +284,19 @@ impl Pair {
         let (log, naive) = (&self.log, &self.naive);
         assert_eq!((log.base(), log.last_id()), (naive.base, naive.last()));
         assert_eq!(log.durable(), naive.durable);
-        for version in 0..=naive.last().version.get() + 1 {
-            let version = Version::new(version);
-            let known = naive.known().find(|id| id.version == version);
-            assert_eq!(log.id_at(version), known);
-            let in_memory = version >= log.first_in_memory() && version <= log.last();
-            assert_eq!(log.entry(version).is_some(), in_memory);
-            assert!(in_memory || version <= self.released || version > log.last());
+        for index in 0..=naive.last().index.get() + 1 {
+            let index = LogIndex::new(index);
+            let known = naive.known().find(|id| id.index == index);
+            assert_eq!(log.id_at(index), known);
+            let in_memory = index >= log.first_in_memory() && index <= log.last();
+            assert_eq!(log.entry(index).is_some(), in_memory);
+            assert!(in_memory || index <= self.released || index > log.last());
             for counter in 0..EPOCHS {
-                let probe = id(counter, version.get());
+                let probe = id(counter, index.get());
                 assert_eq!(log.holds(probe), known == Some(probe));
-                let behind = |id: &EntryId| id.version <= version && id.epoch <= probe.epoch;
+                let behind = |id: &EntryId| id.index <= index && id.epoch <= probe.epoch;
                 let meets = naive.known().rev().find(behind);
-                let reaches = version >= naive.base.version;
+                let reaches = index >= naive.base.index;
                 assert_eq!(log.last_possible_match(probe), meets.filter(|_| reaches));
             }
         }
@@ -310,7 +310,7 @@ proptest! {
             log: Log::recover(&Recovered::fresh()),
             naive: Naive::new(),
             batch: 0,
-            released: Version::ZERO,
+            released: LogIndex::ZERO,
         };
         for step in &steps {
             pair.take(step);

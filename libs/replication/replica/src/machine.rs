@@ -8,7 +8,7 @@ use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe};
-use quorumkv_protocol::{RequestId, Version};
+use quorumkv_protocol::{LogIndex, RequestId, Version};
 
 use crate::effects::{Reply, Token};
 use crate::input::Settings;
@@ -125,7 +125,7 @@ pub trait Machine {
     }
 
     /// The state holds everything up to `applied`, and the log nothing after it.
-    fn reset(&mut self, _applied: Version) {}
+    fn reset(&mut self, _applied: LogIndex) {}
 
     /// The entry was appended to the log.
     fn appended(&mut self, _entry: &Entry<Self::Payload>) {}
@@ -134,10 +134,15 @@ pub trait Machine {
     fn dropped(&mut self, _entry: &Entry<Self::Payload>) {}
 
     /// The state holds everything up to here.
-    fn applied(&mut self, _upto: Version) {}
+    fn applied(&mut self, _upto: LogIndex) {}
 
-    /// The version of a request's entry, if it is logged but not applied.
-    fn unapplied_version(&self, _request: RequestId) -> Option<Version> {
+    /// The version that clients know the state by after an entry, from the last applied one on.
+    fn version_at(&self, index: LogIndex, _log: &Log<Self::Payload>) -> Version {
+        index.as_version()
+    }
+
+    /// The index of a request's entry, if it is logged but not applied.
+    fn unapplied_index(&self, _request: RequestId) -> Option<LogIndex> {
         None
     }
 
@@ -153,7 +158,7 @@ pub trait Machine {
     fn key_answer(
         &self,
         _key: &[u8],
-        _limit: Version,
+        _limit: LogIndex,
         _log: &Log<Self::Payload>,
     ) -> Result<KeyAnswer, Unreadable> {
         Ok(KeyAnswer::Absent { deleted: None })
@@ -166,7 +171,7 @@ pub trait Machine {
     fn probe_answer(
         &self,
         probe: &KeyProbe,
-        limit: Version,
+        limit: LogIndex,
         log: &Log<Self::Payload>,
     ) -> Result<KeyAnswer, Unreadable> {
         self.key_answer(&probe.key, limit, log)
@@ -182,8 +187,8 @@ pub struct LeaderTurn<'a> {
     pub confirmed: Timestamp,
     /// No request from before this time waits in the shell.
     pub requests_taken: Timestamp,
-    /// The last committed version.
-    pub committed: Version,
+    /// The last committed index.
+    pub committed: LogIndex,
     /// Whether the log takes more entries that can wait, such as expiries.
     pub has_capacity: bool,
     /// Whether the disks of so many voters are nearly full that the others are no quorum.

@@ -70,11 +70,11 @@ impl<M: Machine> Core<M> {
     }
 
     /// The committed configuration that excludes the sender, if the one it `named` can no longer become
-    /// active: either its version is committed, or its epoch is below the committed entry's, and epochs never
+    /// active: either its index is committed, or its epoch is below the committed entry's, and epochs never
     /// decrease along a log.
     pub(crate) fn excluded_by(&self, sender: NodeId, named: EntryId) -> Option<EntryId> {
         let committed = self.configurations.committed();
-        let is_past = named.version <= self.committed || named <= self.committed_id();
+        let is_past = named.index <= self.committed || named <= self.committed_id();
         (is_past && committed.member(sender).is_none()).then_some(committed.id)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 
 use crate::input::Settings;
 use crate::stall::StallTimer;
@@ -20,9 +20,9 @@ const SMALL_BYTES: usize = 8 << 10;
 #[derive(Debug)]
 pub(crate) struct Progress {
     /// Everything up to here is durable there and equal to the leader's log.
-    pub(crate) matched: Version,
-    /// The next version to send.
-    pub(crate) next: Version,
+    pub(crate) matched: LogIndex,
+    /// The next index to send.
+    pub(crate) next: LogIndex,
     pub(crate) phase: Phase,
     in_flight: VecDeque<SentAppend>,
     bytes_in_flight: usize,
@@ -32,8 +32,8 @@ pub(crate) struct Progress {
     pub(crate) reached: u64,
     /// When the last answer that moved `matched` came, or the first append after a pause went.
     advanced: Timestamp,
-    /// The last commit version sent to it.
-    pub(crate) commit_sent: Version,
+    /// The last commit index sent to it.
+    pub(crate) commit_sent: LogIndex,
     /// When the replica last answered anything.
     pub(crate) heard: Timestamp,
     /// `heard`, advanced by the leader's own pauses since.
@@ -53,13 +53,13 @@ pub(crate) struct Progress {
     /// Whether its state is damaged, as last reported.
     pub(crate) damaged: bool,
     /// The configuration that removes it. Replication continues until that is committed.
-    pub(crate) leaving: Option<Version>,
+    pub(crate) leaving: Option<LogIndex>,
 }
 
 /// An append without an answer.
 #[derive(Debug)]
 struct SentAppend {
-    upto: Version,
+    upto: LogIndex,
     bytes: usize,
     at: Timestamp,
     correlation: u64,
@@ -83,9 +83,9 @@ pub(crate) enum Phase {
 }
 
 impl Progress {
-    pub(crate) const fn new(next: Version, now: Timestamp) -> Self {
+    pub(crate) const fn new(next: LogIndex, now: Timestamp) -> Self {
         Self {
-            matched: Version::ZERO,
+            matched: LogIndex::ZERO,
             next,
             phase: Phase::Probing { sent: None },
             in_flight: VecDeque::new(),
@@ -93,7 +93,7 @@ impl Progress {
             probe: 0,
             reached: 0,
             advanced: now,
-            commit_sent: Version::ZERO,
+            commit_sent: LogIndex::ZERO,
             heard: now,
             excused: now,
             latency: None,
@@ -125,7 +125,7 @@ impl Progress {
     /// Starts probing after `here`.
     pub(crate) fn probe_after(&mut self, here: EntryId) {
         self.unreadable_since = None;
-        self.next = here.version.next();
+        self.next = here.index.next();
         self.phase = Phase::Probing { sent: None };
         self.forget_in_flight();
     }
@@ -140,7 +140,7 @@ impl Progress {
     /// Whether another append may be sent now.
     pub(crate) fn may_send(
         &self,
-        last: Version,
+        last: LogIndex,
         now: Timestamp,
         timeout: Duration,
         settings: &Settings,
@@ -167,9 +167,9 @@ impl Progress {
     /// Records a sent append with entries up to `upto`.
     pub(crate) fn sent(
         &mut self,
-        upto: Version,
+        upto: LogIndex,
         bytes: usize,
-        committed: Version,
+        committed: LogIndex,
         correlation: u64,
         now: Timestamp,
     ) {
@@ -194,7 +194,7 @@ impl Progress {
     }
 
     /// Records an acknowledgement up to `durable`.
-    pub(crate) fn accepted(&mut self, durable: Version, now: Timestamp) {
+    pub(crate) fn accepted(&mut self, durable: LogIndex, now: Timestamp) {
         self.matched = self.matched.max(durable);
         self.next = self.next.max(self.matched.next());
         self.phase = Phase::Streaming;
@@ -206,7 +206,7 @@ impl Progress {
     }
 
     /// Records a conflict at `at`; the logs may match at `hint`. Returns false if the reply is stale.
-    pub(crate) fn diverged(&mut self, at: Version, hint: EntryId) -> bool {
+    pub(crate) fn diverged(&mut self, at: LogIndex, hint: EntryId) -> bool {
         let current = match self.phase {
             // The appends that followed the conflicting one are each rejected too.
             Phase::Probing { .. } => at == self.next.previous(),
@@ -241,7 +241,7 @@ impl Progress {
     }
 
     /// Advances the stall timer. The transfer of a snapshot neither begins a stall nor ends one.
-    pub(crate) fn tick(&mut self, now: Timestamp, committed: Version, settings: &Settings) {
+    pub(crate) fn tick(&mut self, now: Timestamp, committed: LogIndex, settings: &Settings) {
         let is_due = self.matched < committed
             && now.since(self.heard) < settings.quorum_silence
             && (!matches!(self.phase, Phase::Restoring { .. }) || self.stall.has_expired(settings));

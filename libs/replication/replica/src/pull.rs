@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::peer::{PeerMessage, Propagate, PropagateReply, SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::effects::{LogPurpose, LogRead, Task};
@@ -81,8 +81,8 @@ const MAX_UNANSWERED_FETCHES: u32 = 3;
 /// serves one, so attempts without a pause would fill its disk too.
 const FULL_DISK_BACKOFF: Duration = Duration::from_secs(30);
 
-/// A snapshot beyond this version would exhaust the version space.
-const MAX_SNAPSHOT_VERSION: Version = Version::new(1 << 62);
+/// A snapshot beyond this index would exhaust the index space.
+const MAX_SNAPSHOT_INDEX: LogIndex = LogIndex::new(1 << 62);
 
 impl Pull {
     const fn new(source: NodeId, epoch: Epoch) -> Self {
@@ -214,8 +214,8 @@ impl Puller {
             return None;
         }
         let snapshot = chunk.position.snapshot;
-        if snapshot.version > MAX_SNAPSHOT_VERSION {
-            core.protocol_violation(from, "snapshot version is implausibly far ahead");
+        if snapshot.index > MAX_SNAPSHOT_INDEX {
+            core.protocol_violation(from, "snapshot index is implausibly far ahead");
             return None;
         }
         if mutant!(SnapshotOfLaterEpoch => false, else snapshot.epoch > epoch) {
@@ -323,8 +323,8 @@ impl Puller {
 impl<M: Machine> Core<M> {
     /// Whether a snapshot has entries that are not committed locally, or repairs a damaged state.
     fn needs_snapshot(&self, snapshot: EntryId) -> bool {
-        let repairs = self.integrity.is_repaired_by(snapshot.version) && self.log.holds(snapshot);
-        snapshot.version > self.committed || repairs
+        let repairs = self.integrity.is_repaired_by(snapshot.index) && self.log.holds(snapshot);
+        snapshot.index > self.committed || repairs
     }
 
     /// Whether the state is fit to be copied.
@@ -334,7 +334,7 @@ impl<M: Machine> Core<M> {
 
     /// Sends another replica the entries after `previous`.
     pub(crate) fn serve_entries(&mut self, from: NodeId, correlation: u64, epoch: Epoch, previous: EntryId) {
-        let next = previous.version.next();
+        let next = previous.index.next();
         if next > self.log.last() || next >= self.log.first_in_memory() {
             let entries = self.entries_from(next, self.settings.append_bytes);
             let fetched = PropagateReply::Fetched { epoch, previous, entries };
@@ -353,7 +353,7 @@ impl<M: Machine> Core<M> {
         epoch: Epoch,
         entries: Vec<Arc<Entry<M::Payload>>>,
     ) {
-        let previous = entries.first().and_then(|first| self.log.id_at(first.id.version.previous()));
+        let previous = entries.first().and_then(|first| self.log.id_at(first.id.index.previous()));
         let reply = match previous {
             // The cluster may have been upgraded since the request.
             Some(previous) if epoch == self.promise && !self.is_outdated(to) => {

@@ -114,8 +114,8 @@ impl<M: Machine> Replica<M> {
                 }
             }
             Input::Persisted(id) => self.core.persisted(id),
-            Input::Applied(version) => {
-                self.mark_applied(version);
+            Input::Applied(index) => {
+                self.mark_applied(index);
                 self.resume_appends();
             }
             Input::Trimmed(base) => self.trimmed(base),

@@ -24,7 +24,7 @@ impl Leader {
                 break;
             }
             let next = progress.next;
-            if next <= base.version {
+            if next <= base.index {
                 progress.phase = Phase::Restoring { notified: core.now };
                 core.out.notice(Notice::TooFarBehind { node: to });
                 return core.out.send(to, PeerMessage::Propagate(Propagate::Restore { epoch: self.epoch }));
@@ -60,7 +60,7 @@ impl Leader {
         let Some(progress) = self.progress.get_mut(&to) else { return };
         let previous =
             core.log.id_at(progress.next.previous()).expect("the log reaches back to what is sent");
-        let upto = entries.last().map_or(previous.version, |entry| entry.id.version);
+        let upto = entries.last().map_or(previous.index, |entry| entry.id.index);
         let bytes = entries.iter().map(|entry| footprint(entry)).sum();
         progress.sent(upto, bytes, committed, core.out.last_correlation() + 1, core.now);
         let append = Append { epoch: self.epoch, previous, entries, committed };
@@ -73,7 +73,7 @@ impl Leader {
         core.out.send(to, message);
     }
 
-    /// Sends the commit version to a streaming replica if no append has carried it. While entries are
+    /// Sends the commit index to a streaming replica if no append has carried it. While entries are
     /// uncommitted, this is deferred: a message for each commit would cost as much as the appends. It is not
     /// deferred for a node that is being removed, which may be gone by then.
     fn send_commit<M: Machine>(&mut self, core: &mut Core<M>, to: NodeId) {
@@ -107,8 +107,8 @@ impl Leader {
                 progress.heard = core.now;
                 // If the logs match only before the start of this one, the replica needs a snapshot.
                 let here = core.log.last_possible_match(hint).unwrap_or(EntryId::ZERO);
-                if here.version < at && progress.diverged(at, here) {
-                    core.out.notice(Notice::Diverged { node: from, from: here.version });
+                if here.index < at && progress.diverged(at, here) {
+                    core.out.notice(Notice::Diverged { node: from, from: here.index });
                 }
             }
             AppendReply::Accepted { .. } | AppendReply::Diverged { .. } => {}
@@ -125,7 +125,7 @@ impl Leader {
         let Some(progress) = self.progress.get_mut(&read.to) else { return };
         progress.reading = false;
         // The log may have been trimmed since: then the replica needs a snapshot.
-        let reaches = mutant!(SendsWhatWasTrimmed => true, else read.from > core.log.base().version);
+        let reaches = mutant!(SendsWhatWasTrimmed => true, else read.from > core.log.base().index);
         let wanted = progress.next == read.from && core.links.contains(&read.to);
         if reaches && wanted {
             if entries.is_empty() {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::mutation::{Completion, Entry, Outcome};
-use quorumkv_protocol::{ClientId, RequestId, Version};
+use quorumkv_protocol::{ClientId, LogIndex, RequestId, Version};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -49,20 +49,29 @@ struct Client {
 struct StoredResult {
     /// The floor of its client when it came. The stored result must not depend on the time of storing.
     floor: u64,
+    index: LogIndex,
     done: Done,
 }
 
 impl StoredResult {
     const fn row(&self, request: RequestId) -> Row {
-        let Self { floor, done: Done { version, outcome } } = *self;
-        Row { request, floor, version, outcome }
+        let Self { floor, index, done: Done { version, outcome } } = *self;
+        Row { request, floor, index, version, outcome }
+    }
+
+    /// The lowest version that a client can only have learned after this result's entry was committed. An entry
+    /// whose version is not its index may have kept the version of the entry before it.
+    fn first_later_version(&self) -> Version {
+        let version = self.done.version;
+        let is_own = mutant!(HorizonAtKeptVersion => true, else version == self.index.as_version());
+        if is_own { version } else { version.next() }
     }
 }
 
 /// The result of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// The version of its entry.
+    /// The version after its entry.
     pub version: Version,
     /// Its outcome.
     pub outcome: Outcome,
@@ -86,7 +95,9 @@ pub struct Row {
     pub request: RequestId,
     /// A floor of the client. The client's own is the highest among its rows.
     pub floor: u64,
-    /// The version of the request's entry. Unique among the rows of a table.
+    /// The index of the request's entry. Unique among the rows of a table.
+    pub index: LogIndex,
+    /// The version after that entry.
     pub version: Version,
     /// The outcome of the request.
     pub outcome: Outcome,
@@ -97,8 +108,8 @@ pub struct Row {
 pub struct Changes {
     /// The new result.
     pub inserted: Option<Row>,
-    /// Results that are forgotten, with their versions.
-    pub removed: SmallVec<[(RequestId, Version); 2]>,
+    /// Results that are forgotten, with their indexes.
+    pub removed: SmallVec<[(RequestId, LogIndex); 2]>,
     /// The new horizon, if it moved.
     pub horizon: Option<Version>,
 }
@@ -138,22 +149,22 @@ impl Requests {
         self.order.len() == 0
     }
 
-    /// The highest version whose result was evicted.
+    /// A request that was first sent before this version was committed may have a result that was evicted.
     #[must_use]
     pub const fn horizon(&self) -> Version {
         self.horizon
     }
 
     /// The status of `request`, whose client knew `since` to be committed before it sent the request for the
-    /// first time: any result of the request has a higher version.
+    /// first time.
     #[must_use]
     pub fn lookup(&self, request: RequestId, since: Version) -> RequestStatus {
         let client = self.clients.get(&request.client);
         if let Some(stored) = client.and_then(|client| client.results.get(request.sequence)) {
             return RequestStatus::Done(stored.done);
         }
-        // A client that was forgotten altogether lost its last result at the horizon, after all its others:
-        // so if the request was ever applied, that was at or before the horizon.
+        // A client that was forgotten altogether lost its last result to the horizon, after all its others:
+        // so if the request was ever applied, its client could not know the horizon when it first sent it.
         let finished = client.is_some_and(|client| client.floor > request.sequence);
         if mutant!(ForgottenRunAgain => false, else finished || since < self.horizon) {
             RequestStatus::Expired
@@ -162,12 +173,12 @@ impl Requests {
         }
     }
 
-    /// Applies the next log entry and returns the changes.
+    /// Applies the next log entry, after which the state has `version`, and returns the changes.
     ///
     /// A request that has a result changes nothing: the first result is the one that was answered. A leader
     /// never logs such an entry, nor one whose floor is above its own sequence number, nor one below its
     /// client's floor; the rules for them only keep the table sound.
-    pub fn apply(&mut self, entry: &Entry) -> Changes {
+    pub fn apply(&mut self, entry: &Entry, version: Version) -> Changes {
         let Some(Completion { request, floor, outcome }) = entry.completion() else {
             return Changes::default();
         };
@@ -180,14 +191,14 @@ impl Requests {
             return changes;
         }
         client.floor = client.floor.max(floor.min(sequence));
-        let (floor, version) = (client.floor, entry.id.version);
-        client.results.insert(sequence, StoredResult { floor, done: Done { version, outcome } });
+        let (floor, index) = (client.floor, entry.id.index);
+        client.results.insert(sequence, StoredResult { floor, index, done: Done { version, outcome } });
         client.results.remove_below(floor, |sequence, stored| {
-            self.order.remove(stored.done.version);
-            changes.removed.push((RequestId { client: id, sequence }, stored.done.version));
+            self.order.remove(stored.index);
+            changes.removed.push((RequestId { client: id, sequence }, stored.index));
         });
-        self.order.push(version, request);
-        changes.inserted = Some(Row { request, floor, version, outcome });
+        self.order.push(index, request);
+        changes.inserted = Some(Row { request, floor, index, version, outcome });
         self.evict(&mut changes);
         changes
     }
@@ -195,16 +206,17 @@ impl Requests {
     /// Forgets the oldest results until the table is within its capacity.
     fn evict(&mut self, changes: &mut Changes) {
         while self.order.len() > self.capacity {
-            let Some((version, request)) = self.order.pop() else { return };
+            let Some((index, request)) = self.order.pop() else { return };
             if let Some(client) = self.clients.get_mut(&request.client) {
+                let evicted = client.results.get(request.sequence).map(StoredResult::first_later_version);
+                self.horizon = self.horizon.max(evicted.unwrap_or_default());
                 client.results.remove(request.sequence);
                 if client.results.is_empty() {
                     self.clients.remove(&request.client);
                 }
             }
-            self.horizon = self.horizon.max(version);
             changes.horizon = Some(self.horizon);
-            changes.removed.push((request, version));
+            changes.removed.push((request, index));
         }
     }
 
@@ -215,32 +227,34 @@ impl Requests {
         })
     }
 
-    /// The results of entries after `version`, in their order.
-    pub fn rows_after(&self, version: Version) -> impl Iterator<Item = Row> {
+    /// The results of entries after `index`, in their order.
+    pub fn rows_after(&self, index: LogIndex) -> impl Iterator<Item = Row> {
         let row = |request: RequestId| {
             let stored = self.clients[&request.client].results.get(request.sequence);
             stored.expect("the order has only remembered results").row(request)
         };
-        self.order.after(version).map(move |(_, request)| row(request))
+        self.order.after(index).map(move |(_, request)| row(request))
     }
 
     /// Puts a stored or received result into a table that is being rebuilt. The order of the rows does not
     /// matter.
     ///
     /// # Errors
-    /// The row, if its request or its version is there already or the table is full: then the rows are not
+    /// The row, if its request or its index is there already or the table is full: then the rows are not
     /// those of a table.
     pub fn restore_row(&mut self, row: Row) -> Result<(), Row> {
         mutant!(ResultsLostInSnapshot => return Ok(()));
-        let Row { request, floor, version, outcome } = row;
+        let Row { request, floor, index, version, outcome } = row;
         let client = self.clients.get(&request.client);
         let is_known = client.is_some_and(|client| client.results.get(request.sequence).is_some());
-        if is_known || self.order.len() == self.capacity || !self.order.restore(version, request) {
+        if is_known || self.order.len() == self.capacity || !self.order.restore(index, request) {
             return Err(row);
         }
         let client = self.clients.entry(request.client).or_default();
         client.floor = client.floor.max(floor);
-        client.results.insert(request.sequence, StoredResult { floor, done: Done { version, outcome } });
+        client
+            .results
+            .insert(request.sequence, StoredResult { floor, index, done: Done { version, outcome } });
         Ok(())
     }
 

@@ -11,9 +11,14 @@ fn request(client: u64, sequence: u64) -> RequestId {
 }
 
 fn entry(version: u64, request: RequestId, floor: u64) -> Entry {
-    let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(version));
+    let id = EntryId::new(Epoch::new(1, NodeId::new(1)), LogIndex::new(version));
     let write = Mutation::of_request(request, floor, Effects::new(), Outcome::Applied);
     Entry { id, body: Body::Write(write).into() }
+}
+
+/// Applies an entry that states no version.
+fn apply(requests: &mut Requests, entry: &Entry) -> Changes {
+    requests.apply(entry, entry.id.index.as_version())
 }
 
 fn done(version: u64) -> RequestStatus {
@@ -21,14 +26,20 @@ fn done(version: u64) -> RequestStatus {
 }
 
 fn row(version: u64, request: RequestId, floor: u64) -> Row {
-    Row { request, floor, version: Version::new(version), outcome: Outcome::Applied }
+    Row {
+        request,
+        floor,
+        index: LogIndex::new(version),
+        version: Version::new(version),
+        outcome: Outcome::Applied,
+    }
 }
 
 #[test]
 fn a_retry_is_answered_with_the_first_result() {
     let mut requests = Requests::new();
     assert_eq!(requests.lookup(request(7, 1), Version::ZERO), RequestStatus::Fresh);
-    let changes = requests.apply(&entry(5, request(7, 1), 1));
+    let changes = apply(&mut requests, &entry(5, request(7, 1), 1));
     let inserted = Some(row(5, request(7, 1), 1));
     assert_eq!(changes, Changes { inserted, ..Changes::default() });
     assert_eq!(requests.lookup(request(7, 1), Version::ZERO), done(5));
@@ -37,7 +48,7 @@ fn a_retry_is_answered_with_the_first_result() {
         RequestStatus::Fresh,
         "another client's request"
     );
-    assert_eq!(requests.apply(&entry(6, request(7, 1), 1)), Changes::default());
+    assert_eq!(apply(&mut requests, &entry(6, request(7, 1), 1)), Changes::default());
     assert_eq!(requests.lookup(request(7, 1), Version::ZERO), done(5));
 }
 
@@ -45,7 +56,7 @@ fn a_retry_is_answered_with_the_first_result() {
 fn an_opening_entry_changes_nothing() {
     let mut requests = Requests::new();
     let opening = Entry { id: EntryId::ZERO, body: Body::Open.into() };
-    assert_eq!(requests.apply(&opening), Changes::default());
+    assert_eq!(apply(&mut requests, &opening), Changes::default());
     assert_eq!(requests, Requests::new());
 }
 
@@ -53,10 +64,10 @@ fn an_opening_entry_changes_nothing() {
 fn finished_requests_are_forgotten_and_expire() {
     let mut requests = Requests::new();
     for sequence in 1..=3 {
-        requests.apply(&entry(sequence, request(7, sequence), 1));
+        apply(&mut requests, &entry(sequence, request(7, sequence), 1));
     }
-    let changes = requests.apply(&entry(4, request(7, 4), 3));
-    assert_eq!(changes.removed[..], [(request(7, 1), Version::new(1)), (request(7, 2), Version::new(2))]);
+    let changes = apply(&mut requests, &entry(4, request(7, 4), 3));
+    assert_eq!(changes.removed[..], [(request(7, 1), LogIndex::new(1)), (request(7, 2), LogIndex::new(2))]);
     assert_eq!(requests.lookup(request(7, 2), Version::new(9)), RequestStatus::Expired);
     assert_eq!(requests.lookup(request(7, 3), Version::new(9)), done(3));
     assert_eq!(requests.lookup(request(7, 5), Version::new(9)), RequestStatus::Fresh);
@@ -66,21 +77,21 @@ fn finished_requests_are_forgotten_and_expire() {
 #[test]
 fn a_floor_never_decreases_and_never_passes_its_own_request() {
     let mut requests = Requests::new();
-    requests.apply(&entry(1, request(7, 5), 99));
+    apply(&mut requests, &entry(1, request(7, 5), 99));
     assert_eq!(requests.lookup(request(7, 5), Version::ZERO), done(1), "its own result stays");
     assert_eq!(requests.lookup(request(7, 4), Version::ZERO), RequestStatus::Expired);
-    requests.apply(&entry(2, request(7, 6), 0));
+    apply(&mut requests, &entry(2, request(7, 6), 0));
     assert_eq!(requests.lookup(request(7, 4), Version::ZERO), RequestStatus::Expired);
-    assert_eq!(requests.apply(&entry(3, request(7, 4), 0)), Changes::default(), "below the floor");
+    assert_eq!(apply(&mut requests, &entry(3, request(7, 4), 0)), Changes::default(), "below the floor");
 }
 
 #[test]
 fn the_oldest_result_is_evicted() {
     let mut requests = Requests::with_capacity(2);
-    requests.apply(&entry(1, request(7, 1), 1));
-    requests.apply(&entry(2, request(8, 1), 1));
-    let changes = requests.apply(&entry(3, request(8, 2), 1));
-    assert_eq!(changes.removed[..], [(request(7, 1), Version::new(1))]);
+    apply(&mut requests, &entry(1, request(7, 1), 1));
+    apply(&mut requests, &entry(2, request(8, 1), 1));
+    let changes = apply(&mut requests, &entry(3, request(8, 2), 1));
+    assert_eq!(changes.removed[..], [(request(7, 1), LogIndex::new(1))]);
     assert_eq!(changes.horizon, Some(Version::new(1)));
     assert_eq!(requests.horizon(), Version::new(1));
     assert!(!requests.clients.contains_key(&ClientId::new(7)), "a client without results is forgotten");
@@ -96,6 +107,16 @@ fn the_oldest_result_is_evicted() {
         "begun after the horizon"
     );
     assert_eq!(requests.lookup(request(8, 1), Version::ZERO), done(2));
+}
+
+#[test]
+fn the_horizon_passes_the_version_of_a_result_that_may_have_changed_no_key() {
+    let (mut requests, kept) = (Requests::with_capacity(1), Version::new(3));
+    requests.apply(&entry(8, request(7, 1), 1), kept);
+    assert_eq!(requests.lookup(request(7, 1), kept), done(3));
+    requests.apply(&entry(9, request(8, 1), 1), kept);
+    assert_eq!(requests.lookup(request(7, 1), kept), RequestStatus::Expired);
+    assert_eq!(requests.lookup(request(9, 1), kept.next()), RequestStatus::Fresh);
 }
 
 #[test]
@@ -170,11 +191,11 @@ impl World {
     }
 
     fn apply(&mut self, entry: &Entry) {
-        let changes = self.requests.apply(entry);
+        let changes = apply(&mut self.requests, entry);
         self.stored.extend(changes.inserted.map(|row| (row.request, row)));
-        for (request, version) in changes.removed {
+        for (request, index) in changes.removed {
             let row = self.stored.remove(&request).expect("it was not forgotten before");
-            assert_eq!(row.version, version);
+            assert_eq!(row.index, index);
         }
         self.stored_horizon = changes.horizon.unwrap_or(self.stored_horizon);
     }
@@ -206,7 +227,7 @@ proptest! {
             prop_assert!(world.requests.len() <= CAPACITY);
             prop_assert_eq!(&world.rebuilt(world.stored.values().copied()), &world.requests);
             prop_assert_eq!(&world.rebuilt(world.requests.rows()), &world.requests);
-            prop_assert_eq!(&world.rebuilt(world.requests.rows_after(Version::ZERO)), &world.requests);
+            prop_assert_eq!(&world.rebuilt(world.requests.rows_after(LogIndex::ZERO)), &world.requests);
         }
     }
 
@@ -223,7 +244,7 @@ proptest! {
             let entry = entry(index as u64 + 1, request(client, sequence), floor);
             world.apply(&entry);
             if let Some(newcomer) = &mut newcomer {
-                Requests::apply(newcomer, &entry);
+                apply(newcomer, &entry);
             }
             if index == joined {
                 newcomer = Some(world.rebuilt(world.requests.rows()));

@@ -4,7 +4,7 @@
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe, PeerMessage, ReadSample, ReadSampleReply, Standing};
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::effects::Damage;
@@ -98,12 +98,12 @@ impl<M: Machine> Core<M> {
         let (mut value_bytes, durable) = (0, self.durable());
         let answer = |probe: &KeyProbe| {
             Ok(match self.machine.probe_answer(probe, durable, &self.log)? {
-                KeyAnswer::Present { id, checksum, value: Some(value) } => {
+                KeyAnswer::Present { write, checksum, value: Some(value) } => {
                     // A value that would make the answer too long is left out; the reader asks again about
                     // that key alone.
-                    let is_wanted = probe.held != Some(id) && value_bytes < MAX_REPLY_BYTES;
+                    let is_wanted = probe.held != Some(write.id) && value_bytes < MAX_REPLY_BYTES;
                     value_bytes += if is_wanted { value.len() } else { 0 };
-                    KeyAnswer::Present { id, checksum, value: is_wanted.then_some(value) }
+                    KeyAnswer::Present { write, checksum, value: is_wanted.then_some(value) }
                 }
                 answer => answer,
             })
@@ -128,7 +128,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Everything up to here is durable on this replica, or committed and so durable on a quorum.
-    fn durable(&self) -> Version {
+    fn durable(&self) -> LogIndex {
         mutant!(SampleShowsUnsynced => self.log.last(), else self.log.durable().max(self.committed))
     }
 

@@ -31,11 +31,11 @@ impl<M: Machine> Core<M> {
         since: Version,
         deadline: Timestamp,
     ) -> bool {
-        let unapplied = mutant!(UnderWayNotLookedUp => None, else self.machine.unapplied_version(request));
-        if let Some(version) = unapplied {
-            let entry = self.log.entry(version).expect("unapplied entries are in memory");
-            if mutant!(RetryAnsweredEarly => true, else version <= self.committed) {
-                self.out.answer(token, written(entry));
+        let unapplied = mutant!(UnderWayNotLookedUp => None, else self.machine.unapplied_index(request));
+        if let Some(index) = unapplied {
+            let entry = self.log.entry(index).expect("unapplied entries are in memory");
+            if mutant!(RetryAnsweredEarly => true, else index <= self.committed) {
+                self.out.answer(token, written(entry, &self.machine, &self.log));
             } else {
                 self.waiting.add(token, entry.id, request, deadline);
             }

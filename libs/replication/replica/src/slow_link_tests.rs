@@ -11,7 +11,7 @@ use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::mutation::{Effect, Mutation};
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version, frame};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, frame};
 
 use crate::{Input, Log, Machine, Outgoing, Recovered, Replica, Settings, Task, Timestamp, Unreadable};
 
@@ -65,8 +65,8 @@ struct World {
     pieces: u8,
 }
 
-fn id(version: u8) -> EntryId {
-    EntryId::new(Epoch::new(1, NODES[0]), Version::new(version.into()))
+fn id(index: u8) -> EntryId {
+    EntryId::new(Epoch::new(1, NODES[0]), LogIndex::new(index.into()))
 }
 
 impl World {
@@ -76,12 +76,12 @@ impl World {
             effects: [Effect::put("k".into(), data.clone())].into_iter().collect(),
             ..Mutation::default()
         };
-        let entry = |version| Arc::new(Entry { id: id(version), body: Body::Write(put.clone()).into() });
+        let entry = |index| Arc::new(Entry { id: id(index), body: Body::Write(put.clone()).into() });
         let log = Recovered { promise: last.epoch, last, ..Recovered::fresh() };
         let log = match lack {
             Lack::Snapshot => Recovered { base: last, applied: last, ..log },
             Lack::Entries => Recovered {
-                epochs: vec![(last.epoch, id(1).version)],
+                epochs: vec![(last.epoch, id(1).index)],
                 unapplied: (1..=pieces).map(entry).collect(),
                 ..log
             },
@@ -122,7 +122,7 @@ impl World {
             }
             self.replicas[index].handle(Timestamp::ZERO + Duration::from_micros(now), input);
             self.execute(now, index);
-            if self.replicas[1].status().last.version >= id(self.pieces).version || now > 3 * ideal {
+            if self.replicas[1].status().last.index >= id(self.pieces).index || now > 3 * ideal {
                 return (100 * ideal / now, 100 * self.sent_bytes as u64 / size);
             }
         }

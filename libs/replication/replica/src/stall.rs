@@ -73,7 +73,7 @@ impl StallDetector {
     pub(crate) fn tick<M: Machine>(&mut self, core: &Core<M>, follower: &Follower) {
         let (now, settings) = (core.now, &core.settings);
         let has_leader = follower.leader.is_some() && now.since(follower.heard) < settings.quorum_silence;
-        let lags = |version| has_leader && version < follower.committed.max(core.committed);
+        let lags = |index| has_leader && index < follower.committed.max(core.committed);
         let is_syncing = core.persisted < core.persist;
         let log_waits = is_syncing && lags(core.log.durable());
         let state_waits =

@@ -1,18 +1,23 @@
 //! Clusters of mixed releases: nothing is logged before every member can read it (docs/design/upgrades.md).
 //!
 //! A majority is not enough, because the others could never catch up. A node that has once offered a protocol
-//! version always will: older releases refuse its data directory, and an empty directory has a new identity.
+//! index always will: older releases refuse its data directory, and an empty directory has a new identity.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::NodeId;
+use quorumkv_protocol::{LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::machine::Machine;
+use crate::time::Timestamp;
+
+/// How long the first leader of a cluster waits for its links to all members.
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a peer is known to be unable to read a log or a snapshot that needs the protocol version `required`.
-/// `spoken` is the version of the last link to the peer, if there was one.
+/// `spoken` is the index of the last link to the peer, if there was one.
 #[must_use]
 pub fn is_outdated(spoken: Option<u16>, required: u16) -> bool {
     spoken.is_some_and(|spoken| spoken < required)
@@ -42,6 +47,15 @@ impl<M: Machine> Core<M> {
     pub(crate) fn can_upgrade(&self) -> bool {
         let protocol = self.settings.protocol;
         protocol > self.machine.protocol() && self.members_below(protocol).is_empty()
+    }
+
+    /// Whether a candidate that `began` at this time should delay a cluster's first entry. All members have just taken
+    /// part in the founding, and once their releases are known, the cluster can begin with the newest protocol.
+    pub(crate) fn awaits_founders(&self, began: Timestamp) -> bool {
+        let is_unreached = |node: &NodeId| !self.peer_protocols.contains_key(node);
+        self.log.last() == LogIndex::ZERO
+            && self.now.since(began) < FOUNDERS_TIMEOUT
+            && self.members_below(self.settings.protocol).iter().any(is_unreached)
     }
 
     /// Whether a peer is known to be unable to read the log. It gets neither entries nor snapshots.

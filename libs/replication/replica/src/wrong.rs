@@ -1,6 +1,6 @@
 //! Functions that only deliberate bugs call.
 
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 
 use crate::core::Core;
 use crate::leader::Leader;
@@ -17,18 +17,18 @@ impl Leader {
 
 impl<M: Machine> Core<M> {
     /// Drops entries that nothing contradicts.
-    pub(crate) fn drop_after(&mut self, version: Version) {
-        for dropped in self.log.truncate_after(version) {
+    pub(crate) fn drop_after(&mut self, index: LogIndex) {
+        for dropped in self.log.truncate_after(index) {
             self.machine.dropped(&dropped);
         }
-        self.configurations.truncate_after(version);
+        self.configurations.truncate_after(index);
     }
 }
 
 impl Waiting {
     /// Wrongly fails all waiters as superseded.
     pub(crate) fn give_up<P>(&mut self, out: &mut Outbox<P>) {
-        for waiter in self.by_version.drain(..) {
+        for waiter in self.by_index.drain(..) {
             out.answer(waiter.token, SUPERSEDED);
         }
     }

@@ -16,12 +16,12 @@ fn log(criterion: &mut Criterion) {
         let directory = tempfile::tempdir().expect("a directory");
         let (log, _) =
             Log::open(directory.path(), Options { sync, ..Options::default() }, 0).expect("a new log");
-        let (mut log, mut version) = (log.in_steps(), 0);
+        let (mut log, mut index) = (log.in_steps(), 0);
         let mut records = || -> Vec<Record> {
             let epoch = Epoch { counter: 1, node: 1 };
             let record = |_| {
-                version += 1;
-                Record::Entry { mark: Mark { epoch, version }, payload: vec![0x5a; PAYLOAD].into() }
+                index += 1;
+                Record::Entry { mark: Mark { epoch, index }, payload: vec![0x5a; PAYLOAD].into() }
             };
             (0..ENTRIES).map(record).collect()
         };
@@ -31,7 +31,7 @@ fn log(criterion: &mut Criterion) {
                 log.write(records).expect("the disk works");
                 log.sync().expect("the disk works");
                 // Keeps only the entries written last.
-                log.trim(log.reader().last().version.saturating_sub(100_000));
+                log.trim(log.reader().last().index.saturating_sub(100_000));
             };
             b.iter_batched(&mut records, append, BatchSize::PerIteration);
         });

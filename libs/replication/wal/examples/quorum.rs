@@ -47,7 +47,7 @@ fn serve(port: u16, directory: &str, others: &[&str]) -> Result<(), Failure> {
         move |group| {
             let newest: Option<u64> = group.tickets.last().copied();
             // The receiver is gone when the process exits.
-            let _ = newest.map(|version| own.send((0, version)));
+            let _ = newest.map(|index| own.send((0, index)));
         },
         |error| eprintln!("the log has failed: {error}"),
     )?;
@@ -62,13 +62,13 @@ fn serve(port: u16, directory: &str, others: &[&str]) -> Result<(), Failure> {
     let (nodes, to) = (1 + others.len(), Arc::clone(&client));
     thread::spawn(move || confirm(&positions, nodes, &to));
     let listener = TcpListener::bind(("127.0.0.1", port))?;
-    let mut version = 0_u64;
+    let mut index = 0_u64;
     for stream in listener.incoming() {
         let mut stream = stream?;
         stream.set_nodelay(true)?;
-        stream.write_all(&version.to_be_bytes())?;
+        stream.write_all(&index.to_be_bytes())?;
         *client.lock() = Some(stream.try_clone()?);
-        take(stream, &mut version, &mut writer, &mut followers)?;
+        take(stream, &mut index, &mut writer, &mut followers)?;
     }
     Ok(())
 }
@@ -76,7 +76,7 @@ fn serve(port: u16, directory: &str, others: &[&str]) -> Result<(), Failure> {
 /// Receives batches until the connection closes.
 fn take(
     stream: TcpStream,
-    version: &mut u64,
+    index: &mut u64,
     writer: &mut Writer<u64>,
     followers: &mut [TcpStream],
 ) -> Result<(), Failure> {
@@ -89,28 +89,28 @@ fn take(
             follower.write_all(&length)?;
             follower.write_all(&payload)?;
         }
-        *version += 1;
-        let mark = Mark { epoch: Epoch { counter: 1, node: 1 }, version: *version };
+        *index += 1;
+        let mark = Mark { epoch: Epoch { counter: 1, node: 1 }, index: *index };
         let records = vec![Record::Entry { mark, payload: payload.into() }];
-        writer.submit(Batch { records, ticket: *version }).map_err(|error| error.to_string())?;
-        writer.trim(version.saturating_sub(RETAINED_BATCHES));
+        writer.submit(Batch { records, ticket: *index }).map_err(|error| error.to_string())?;
+        writer.trim(index.saturating_sub(RETAINED_BATCHES));
     }
     Ok(())
 }
 
 /// Receives another node's durable position.
 fn follow(mut answers: TcpStream, number: usize, durable: &Sender<(usize, u64)>) {
-    let mut version = [0; 8];
-    while answers.read_exact(&mut version).is_ok()
-        && durable.send((number, u64::from_be_bytes(version))).is_ok()
-    {}
+    let mut index = [0; 8];
+    while answers.read_exact(&mut index).is_ok() && durable.send((number, u64::from_be_bytes(index))).is_ok()
+    {
+    }
 }
 
 /// Sends the client the position that is durable on a majority.
 fn confirm(positions: &Receiver<(usize, u64)>, nodes: usize, client: &Client) {
     let (mut known, mut confirmed) = (vec![0; nodes], 0);
-    for (node, version) in positions {
-        known[node] = version;
+    for (node, index) in positions {
+        known[node] = index;
         let mut sorted = known.clone();
         sorted.sort_unstable();
         let majority = sorted[(nodes - 1) / 2];
@@ -141,17 +141,17 @@ fn connect(port: u16) -> io::Result<TcpStream> {
 fn send(port: u16, bytes: u32, batches: u64) -> Result<Duration, Failure> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_nodelay(true)?;
-    let mut version = [0; 8];
-    stream.read_exact(&mut version)?;
-    let last = u64::from_be_bytes(version) + batches;
+    let mut index = [0; 8];
+    stream.read_exact(&mut index)?;
+    let last = u64::from_be_bytes(index) + batches;
     let (place, places) = sync_channel(IN_FLIGHT);
     let mut answers = stream.try_clone()?;
     let begun = Instant::now();
     let reading = thread::spawn(move || -> io::Result<()> {
         let mut confirmed = last - batches;
         while confirmed < last {
-            answers.read_exact(&mut version)?;
-            let upto = u64::from_be_bytes(version);
+            answers.read_exact(&mut index)?;
+            let upto = u64::from_be_bytes(index);
             for _ in confirmed..upto {
                 // The sender has put one in for each batch.
                 let _ = places.recv();

@@ -20,7 +20,7 @@
 //! | 40..48 | size of the segment in bytes |
 //! | 48..56 | 1 if there is a promise in force at the start of the segment, else 0 |
 //! | 56..64, 64..72 | the promise: counter, node |
-//! | 72..80, 80..88, 88..96 | the last entry before the segment: epoch counter, epoch node, version |
+//! | 72..80, 80..88, 88..96 | the last entry before the segment: epoch counter, epoch node, index |
 //! | 96..4092 | zero |
 //! | 4092..4096 | CRC32C of bytes 0..4092 |
 //!
@@ -34,7 +34,7 @@
 //! | 12 | kind: 1 entry, 2 promise, 3 base, 4 truncate |
 //! | 13..16 | zero |
 //! | 16..24, 24..32 | epoch: counter, node |
-//! | 32..40 | version; zero in a promise |
+//! | 32..40 | index; zero in a promise |
 //! | 40..48 | `synced`: all bytes below this absolute position were durable when the record was written |
 //! | 48.. | payload; empty unless the record is an entry |
 //!
@@ -136,7 +136,7 @@ impl SegmentHeader {
             promise.node,
             self.last.epoch.counter,
             self.last.epoch.node,
-            self.last.version,
+            self.last.index,
         ];
         for word in words {
             bytes.extend_from_slice(&word.to_le_bytes());
@@ -172,10 +172,10 @@ impl SegmentHeader {
             size: read_u64(bytes, 40),
             previous: read_u32(bytes, 12),
             promise,
-            last: Mark { epoch: read_epoch(bytes, 72), version: read_u64(bytes, 88) },
+            last: Mark { epoch: read_epoch(bytes, 72), index: read_u64(bytes, 88) },
         };
-        // Positions and versions grow from here, so they need headroom.
-        let is_sound = header.start.checked_add(header.size).is_some() && header.last.version != u64::MAX;
+        // Positions and indexes grow from here, so they need headroom.
+        let is_sound = header.start.checked_add(header.size).is_some() && header.last.index != u64::MAX;
         let has_its_form = bytes[HEADER_FIELDS..HEADER_CHECKSUM].iter().all(|byte| *byte == 0);
         if is_sound && has_its_form { Ok(header) } else { Err(BadHeader::Unreadable) }
     }
@@ -206,7 +206,7 @@ pub(crate) fn encode_record(
 ) -> u32 {
     let (kind, mark) = match record.change() {
         Change::Entry(mark) => (1, mark),
-        Change::Promise(epoch) => (2, Mark { epoch, version: 0 }),
+        Change::Promise(epoch) => (2, Mark { epoch, index: 0 }),
         Change::Base(mark) => (3, mark),
         Change::Truncate(mark) => (4, mark),
     };
@@ -218,7 +218,7 @@ pub(crate) fn encode_record(
     header[12] = kind;
     header[16..24].copy_from_slice(&mark.epoch.counter.to_le_bytes());
     header[24..32].copy_from_slice(&mark.epoch.node.to_le_bytes());
-    header[32..40].copy_from_slice(&mark.version.to_le_bytes());
+    header[32..40].copy_from_slice(&mark.index.to_le_bytes());
     header[40..48].copy_from_slice(&context.synced.to_le_bytes());
 
     let start = buffer.len();
@@ -251,7 +251,7 @@ pub(crate) fn decode_record(bytes: &[u8], log: LogId, position: u64) -> Option<F
         return None;
     }
     let epoch = read_epoch(bytes, 16);
-    let mark = Mark { epoch, version: read_u64(bytes, 32) };
+    let mark = Mark { epoch, index: read_u64(bytes, 32) };
     let change = match bytes[12] {
         1 => Change::Entry(mark),
         2 => Change::Promise(epoch),
@@ -271,7 +271,7 @@ pub(crate) fn decode_record(bytes: &[u8], log: LogId, position: u64) -> Option<F
     }
     let has_its_form = match change {
         Change::Entry(_) => true,
-        Change::Promise(_) => length == 0 && mark.version == 0,
+        Change::Promise(_) => length == 0 && mark.index == 0,
         Change::Base(_) | Change::Truncate(_) => length == 0,
     };
     if !has_its_form || bytes[RECORD_HEADER + length..size].iter().any(|byte| *byte != 0) {
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     const LOG: LogId = LogId(0x0123_4567_89ab_cdef);
-    const MARK: Mark = Mark { epoch: Epoch { counter: 3, node: 9 }, version: 12 };
+    const MARK: Mark = Mark { epoch: Epoch { counter: 3, node: 9 }, index: 12 };
     const CONTEXT: RecordContext = RecordContext { position: 4096, previous: 0xdead_beef, synced: 4000 };
 
     fn encoded(record: &Record) -> Vec<u8> {

@@ -14,7 +14,7 @@ static ALLOCATOR: Counting = Counting;
 
 const POSITION: u64 = 4096;
 const EPOCH: Epoch = Epoch { counter: 3, node: 9 };
-const MARK: Mark = Mark { epoch: EPOCH, version: 12 };
+const MARK: Mark = Mark { epoch: EPOCH, index: 12 };
 
 /// Rebuilds the written record from the one that was read.
 fn written(found: &FoundRecord, payload: &[u8]) -> Record {

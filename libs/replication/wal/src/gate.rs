@@ -46,8 +46,8 @@ impl Gate {
                         records.insert(at, Record::Truncate { to });
                     }
                 }
-                Record::Truncate { to } if to.version < self.tail.base.version => {
-                    return Err(InvalidRecord::BelowBase { mark: *to, base: self.tail.base.version });
+                Record::Truncate { to } if to.index < self.tail.base.index => {
+                    return Err(InvalidRecord::BelowBase { mark: *to, base: self.tail.base.index });
                 }
                 Record::Promise { .. } | Record::Base { .. } | Record::Truncate { .. } => {}
             }
@@ -70,9 +70,9 @@ impl Gate {
             housekeeper.retire(removed);
         }
         // A queued record (a snapshot) may have moved the base already. That base then takes precedence.
-        if self.tail.mark(base.version) == Some(base) {
+        if self.tail.mark(base.index) == Some(base) {
             self.tail.trim(base);
         }
-        base.version + 1
+        base.index + 1
     }
 }

@@ -48,7 +48,7 @@ struct Extent {
     segment: Arc<Segment>,
     /// Absolute position after its last record.
     end: u64,
-    /// The highest version of any entry in it. This includes overwritten entries: the overwriting record may
+    /// The highest index of any entry in it. This includes overwritten entries: the overwriting record may
     /// not be durable yet, so after a crash, the entry may count again.
     highest: u64,
 }
@@ -57,7 +57,7 @@ struct Extent {
 #[derive(Debug)]
 pub(crate) struct Span {
     pub(crate) segment: Arc<Segment>,
-    /// The version of the first entry; the others follow.
+    /// The index of the first entry; the others follow.
     pub(crate) first: u64,
     /// The entries' absolute positions, ascending.
     pub(crate) positions: Vec<u64>,
@@ -69,7 +69,7 @@ pub(crate) struct Span {
 #[derive(Debug)]
 pub(crate) struct Index {
     pub(crate) tail: Tail,
-    /// Absolute positions of the entries from `tail.base.version + 1` to `tail.last.version`. They always
+    /// Absolute positions of the entries from `tail.base.index + 1` to `tail.last.index`. They always
     /// ascend, because a current entry is never older on disk than its predecessor.
     positions: VecDeque<u64>,
     /// Oldest first. Never empty once the log is open. The last one is being written.
@@ -101,11 +101,11 @@ impl Index {
         let extent = self.extents.back_mut().expect("an open log has a segment");
         extent.end = end;
         if let Change::Entry(mark) = change {
-            extent.highest = extent.highest.max(mark.version);
+            extent.highest = extent.highest.max(mark.index);
             self.positions.push_back(position);
         }
         self.tail.apply(change);
-        let retained = self.tail.last.version - self.tail.base.version;
+        let retained = self.tail.last.index - self.tail.base.index;
         self.positions.truncate(usize::try_from(retained).expect("as many as were pushed"));
         assert_eq!(self.positions.len() as u64, retained, "one position per retained entry");
     }
@@ -121,7 +121,7 @@ impl Index {
         let gone = self.positions.partition_point(|position| *position < start);
         if gone > 0 {
             self.positions.drain(..gone);
-            let base = self.tail.mark(self.tail.base.version + gone as u64).expect("a retained entry");
+            let base = self.tail.mark(self.tail.base.index + gone as u64).expect("a retained entry");
             self.tail.trim(base);
         }
         removed
@@ -135,7 +135,7 @@ impl Index {
         Some(SegmentExtent { segment: Arc::clone(segment), end: *end, is_active })
     }
 
-    /// The highest version of any entry in the segments up to this one; 0 if they hold none.
+    /// The highest index of any entry in the segments up to this one; 0 if they hold none.
     pub(crate) fn highest_upto(&self, sequence: u64) -> u64 {
         let upto = self.extents.iter().take_while(|extent| extent.segment.sequence <= sequence);
         upto.map(|extent| extent.highest).max().unwrap_or(0)
@@ -151,7 +151,7 @@ impl Index {
         self.extents.back().expect("an open log has a segment").end
     }
 
-    /// The highest version of any entry in the oldest segments that are not needed to keep this many bytes; 0
+    /// The highest index of any entry in the oldest segments that are not needed to keep this many bytes; 0
     /// if all are needed.
     pub(crate) fn highest_beyond(&self, bytes: u64) -> u64 {
         let next = self.extents.iter().skip(1).map(|extent| extent.segment.start);
@@ -160,12 +160,12 @@ impl Index {
         beyond.map(|(extent, _)| extent.highest).max().unwrap_or(0)
     }
 
-    /// Where to read the entries from version `from` on. The spans hold at most `max_bytes` of records, but
+    /// Where to read the entries from index `from` on. The spans hold at most `max_bytes` of records, but
     /// at least one entry if there is one.
     pub(crate) fn plan(&self, from: u64, max_bytes: u64) -> Vec<Span> {
         let mut spans: Vec<Span> = Vec::new();
         let Some(skip) =
-            from.checked_sub(self.tail.base.version + 1).and_then(|skip| usize::try_from(skip).ok())
+            from.checked_sub(self.tail.base.index + 1).and_then(|skip| usize::try_from(skip).ok())
         else {
             return spans;
         };
@@ -186,7 +186,7 @@ impl Index {
                 }
                 None => spans.push(Span {
                     segment: extent.segment.clone(),
-                    first: self.tail.base.version + 1 + at as u64,
+                    first: self.tail.base.index + 1 + at as u64,
                     positions: vec![position],
                     end,
                 }),

@@ -21,7 +21,7 @@
 //!     move |group| group.tickets.into_iter().for_each(|ticket| durable.send(ticket).unwrap()),
 //!     |error| eprintln!("the log has failed: {error}"),
 //! )?;
-//! let mark = Mark { epoch: Epoch { counter: 1, node: 7 }, version: 1 };
+//! let mark = Mark { epoch: Epoch { counter: 1, node: 7 }, index: 1 };
 //! let entry = Record::Entry { mark, payload: "hello".into() };
 //! writer.try_submit(Batch { records: vec![entry], ticket: "first" })?;
 //! assert_eq!(tickets.recv()?, "first");

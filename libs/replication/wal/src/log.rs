@@ -28,7 +28,7 @@ pub struct Log {
 impl Log {
     /// Opens the log in `directory`, and recovers its records. The directory is created if it does not exist.
     ///
-    /// `known_durable` is a version that the log is known to have reached durably (0 if nothing is known):
+    /// `known_durable` is an index that the log is known to have reached durably (0 if nothing is known):
     /// what the caller has applied and persisted elsewhere. A log that ends below it is damaged, even if its
     /// end looks torn.
     ///

@@ -14,21 +14,21 @@ use crate::verify::{VerifyError, is_medium_error, verify_after};
 /// Why entries cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The version is below the first retained one.
-    #[error("the log starts at version {first}")]
+    /// The index is below the first retained one.
+    #[error("the log starts at index {first}")]
     Trimmed {
-        /// The first version that the log holds, or will hold next.
+        /// The first index that the log holds, or will hold next.
         first: u64,
     },
     /// The disk returned different bytes than were written.
-    #[error("the record of version {version} in {} at offset {offset} is damaged", segment.display())]
+    #[error("the record of index {index} in {} at offset {offset} is damaged", segment.display())]
     Damaged {
         /// The segment file.
         segment: PathBuf,
         /// The record's offset in it.
         offset: u64,
-        /// The entry's version.
-        version: u64,
+        /// The entry's index.
+        index: u64,
     },
     /// The disk returned an error.
     #[error(transparent)]
@@ -49,7 +49,7 @@ impl Reader {
         Reader { shared }
     }
 
-    /// The current entries from version `from` on, in order: as many as fit into `max_bytes` of log (payloads
+    /// The current entries from index `from` on, in order: as many as fit into `max_bytes` of log (payloads
     /// and 48 to 55 bytes each), but at least one if there is one. Empty if the log ends before `from`. The
     /// checksums are verified again.
     ///
@@ -59,7 +59,7 @@ impl Reader {
     pub fn read(&self, from: u64, max_bytes: u64) -> Result<Vec<Entry>, ReadError> {
         let spans = {
             let index = self.shared.read();
-            let first = index.tail.base.version + 1;
+            let first = index.tail.base.index + 1;
             if from < first {
                 return Err(ReadError::Trimmed { first });
             }
@@ -83,10 +83,10 @@ impl Reader {
         verify_after(&self.shared, after)
     }
 
-    /// The id of the entry at `version`, or of the base; `None` if the log holds neither.
+    /// The id of the entry at `index`, or of the base; `None` if the log holds neither.
     #[must_use]
-    pub fn mark(&self, version: u64) -> Option<Mark> {
-        self.shared.read().tail.mark(version)
+    pub fn mark(&self, index: u64) -> Option<Mark> {
+        self.shared.read().tail.mark(index)
     }
 
     /// The mark before the first retained entry.
@@ -95,22 +95,22 @@ impl Reader {
         self.shared.read().tail.base
     }
 
-    /// The first version that the log holds, or will hold next.
+    /// The first index that the log holds, or will hold next.
     #[must_use]
-    pub fn first_version(&self) -> u64 {
-        self.base().version + 1
+    pub fn first_index(&self) -> u64 {
+        self.base().index + 1
     }
 
-    /// The highest version of any entry in the segments up to this one; 0 if they hold none. Overwritten
+    /// The highest index of any entry in the segments up to this one; 0 if they hold none. Overwritten
     /// entries count as well.
     #[must_use]
     pub fn highest_upto(&self, sequence: u64) -> u64 {
         self.shared.read().highest_upto(sequence)
     }
 
-    /// The highest version of any entry in the oldest segments that are not needed to keep this many bytes of
+    /// The highest index of any entry in the oldest segments that are not needed to keep this many bytes of
     /// log; 0 if all are needed. A [`trim`](crate::Writer::trim) of everything up to it leaves at least that
-    /// many bytes, unless later entries were written again at lower versions.
+    /// many bytes, unless later entries were written again at lower indexes.
     #[must_use]
     pub fn highest_beyond(&self, bytes: u64) -> u64 {
         self.shared.read().highest_beyond(bytes)
@@ -152,15 +152,15 @@ impl Reader {
             IoError::at("read", &segment.path)(error)
         })?;
         let buffer = Bytes::from(buffer);
-        for (version, position) in (span.first..).zip(&span.positions) {
+        for (index, position) in (span.first..).zip(&span.positions) {
             let at = usize::try_from(position - start).expect("within the buffer");
             let found = decode_record(&buffer[at..], self.shared.log, *position);
             let (mark, payload) = match found.as_ref().map(|record| (record.change, record.payload.clone())) {
-                Some((Change::Entry(mark), payload)) if mark.version == version => (mark, payload),
+                Some((Change::Entry(mark), payload)) if mark.index == index => (mark, payload),
                 _ => {
                     segment.mark_damaged();
                     let offset = position - segment.start;
-                    return Err(ReadError::Damaged { segment: segment.path.clone(), offset, version });
+                    return Err(ReadError::Damaged { segment: segment.path.clone(), offset, index });
                 }
             };
             entries.push(Entry { mark, payload: buffer.slice(at + payload.start..at + payload.end) });

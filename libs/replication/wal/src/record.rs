@@ -13,18 +13,18 @@ pub struct Epoch {
     pub node: u64,
 }
 
-/// The id of an entry. Ordered by epoch, then by version.
+/// The id of an entry. Ordered by epoch, then by index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mark {
     /// The epoch whose leader made the entry.
     pub epoch: Epoch,
     /// The entry's position in the log: 1, 2, 3 …; 0 precedes the first.
-    pub version: u64,
+    pub index: u64,
 }
 
 impl Mark {
     /// The mark before the first entry of a fresh log.
-    pub const ZERO: Mark = Mark { epoch: Epoch { counter: 0, node: 0 }, version: 0 };
+    pub const ZERO: Mark = Mark { epoch: Epoch { counter: 0, node: 0 }, index: 0 };
 }
 
 /// An entry that was read back.
@@ -39,7 +39,7 @@ pub struct Entry {
 /// A record of the log. The log is a sequence of records, and later ones supersede earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An entry. Its version is at most one above the last one's. Every earlier entry at its version or above
+    /// An entry. Its index is at most one above the last one's. Every earlier entry at its index or above
     /// becomes void. (The log then writes a [`Record::Truncate`] first, so that entries on disk always follow
     /// each other.)
     Entry {
@@ -54,7 +54,7 @@ pub enum Record {
         epoch: Epoch,
     },
     /// A snapshot up to `mark` replaces all entries before. The promise stays. The next entry is at
-    /// `mark.version + 1`.
+    /// `mark.index + 1`.
     Base {
         /// The last entry that the snapshot covers.
         mark: Mark,
@@ -101,6 +101,6 @@ impl fmt::Display for Epoch {
 
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.epoch, self.version)
+        write!(f, "{}/{}", self.epoch, self.index)
     }
 }

@@ -35,7 +35,7 @@ pub struct Recovered {
     pub base: Mark,
     /// The last entry, or the base if no entry is retained after it.
     pub last: Mark,
-    /// The epochs of the retained entries, ascending, each with its first retained version.
+    /// The epochs of the retained entries, ascending, each with its first retained index.
     pub epochs: Vec<(Epoch, u64)>,
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn open(
     let ReplayResult { index, log, end, rest, missing_seals, is_sealed } = replayed;
     refuse_if_sealed(directory, &index, is_sealed)?;
     let active = Arc::clone(index.active());
-    let last = index.tail.last.version;
+    let last = index.tail.last.index;
     if last < known_durable {
         return Err(damaged(
             &active.path,

@@ -10,19 +10,19 @@ use crate::record::{Change, Epoch, Mark};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
     /// The entry would leave a gap.
-    #[error("entry {mark} does not follow version {last}")]
+    #[error("entry {mark} does not follow index {last}")]
     Gap {
         /// The entry.
         mark: Mark,
-        /// The last version in the log.
+        /// The last index in the log.
         last: u64,
     },
     /// The entry or truncation is at or below the base, where nothing is retained.
-    #[error("{mark} is below the base of the log, version {base}")]
+    #[error("{mark} is below the base of the log, index {base}")]
     BelowBase {
         /// The entry, or the target of the truncation.
         mark: Mark,
-        /// The base's version.
+        /// The base's index.
         base: u64,
     },
     /// The entry's epoch is lower than that of the entry before it.
@@ -47,8 +47,8 @@ pub enum InvalidRecord {
         /// The target.
         to: Mark,
     },
-    /// The version is the last possible number, so nothing could follow it.
-    #[error("version {} is out of range", mark.version)]
+    /// The index is the last possible number, so nothing could follow it.
+    #[error("index {} is out of range", mark.index)]
     OutOfRange {
         /// The entry or base.
         mark: Mark,
@@ -70,7 +70,7 @@ pub(crate) struct Tail {
     /// The mark before the first retained entry.
     pub(crate) base: Mark,
     pub(crate) last: Mark,
-    /// Each epoch among the retained entries, with its first version. Ascending.
+    /// Each epoch among the retained entries, with its first index. Ascending.
     runs: VecDeque<(Epoch, u64)>,
 }
 
@@ -81,15 +81,15 @@ impl Tail {
     }
 
     /// The mark of a retained entry, or of the base.
-    pub(crate) fn mark(&self, version: u64) -> Option<Mark> {
-        if version == self.base.version {
+    pub(crate) fn mark(&self, index: u64) -> Option<Mark> {
+        if index == self.base.index {
             return Some(self.base);
         }
-        if version < self.base.version || version > self.last.version {
+        if index < self.base.index || index > self.last.index {
             return None;
         }
-        let after = self.runs.partition_point(|(_, first)| *first <= version);
-        Some(Mark { epoch: self.runs[after - 1].0, version })
+        let after = self.runs.partition_point(|(_, first)| *first <= index);
+        Some(Mark { epoch: self.runs[after - 1].0, index })
     }
 
     pub(crate) fn runs(&self) -> Vec<(Epoch, u64)> {
@@ -98,22 +98,22 @@ impl Tail {
 
     /// The truncation that must come before an entry that overwrites others; `None` if it overwrites none.
     pub(crate) fn truncation_before(&self, entry: Mark) -> Result<Option<Mark>, InvalidRecord> {
-        if entry.version > self.last.version {
+        if entry.index > self.last.index {
             return Ok(None);
         }
-        let before = entry.version.checked_sub(1).and_then(|version| self.mark(version));
-        before.map(Some).ok_or(InvalidRecord::BelowBase { mark: entry, base: self.base.version })
+        let before = entry.index.checked_sub(1).and_then(|index| self.mark(index));
+        before.map(Some).ok_or(InvalidRecord::BelowBase { mark: entry, base: self.base.index })
     }
 
     /// Whether a record may come next. An entry that overwrites others needs [`Tail::truncation_before`]
     /// first.
     pub(crate) fn check(&self, change: Change) -> Result<(), InvalidRecord> {
         match change {
-            Change::Entry(mark) | Change::Base(mark) if mark.version == u64::MAX => {
+            Change::Entry(mark) | Change::Base(mark) if mark.index == u64::MAX => {
                 Err(InvalidRecord::OutOfRange { mark })
             }
-            Change::Entry(mark) if mark.version != self.last.version + 1 => {
-                Err(InvalidRecord::Gap { mark, last: self.last.version })
+            Change::Entry(mark) if mark.index != self.last.index + 1 => {
+                Err(InvalidRecord::Gap { mark, last: self.last.index })
             }
             Change::Entry(mark) if mark.epoch < self.last.epoch => {
                 Err(InvalidRecord::EpochGoesBack { mark, before: self.last.epoch })
@@ -123,7 +123,7 @@ impl Tail {
                 _ => Ok(()),
             },
             // An entry below the base was trimmed, so there is nothing to compare with.
-            Change::Truncate(to) if to.version >= self.base.version && self.mark(to.version) != Some(to) => {
+            Change::Truncate(to) if to.index >= self.base.index && self.mark(to.index) != Some(to) => {
                 Err(InvalidRecord::NoSuchEntry { to })
             }
             Change::Entry(_) | Change::Base(_) | Change::Truncate(_) => Ok(()),
@@ -135,17 +135,17 @@ impl Tail {
         match change {
             Change::Entry(mark) => {
                 if self.runs.back().is_none_or(|(epoch, _)| *epoch != mark.epoch) {
-                    self.runs.push_back((mark.epoch, mark.version));
+                    self.runs.push_back((mark.epoch, mark.index));
                 }
                 self.last = mark;
             }
             Change::Promise(epoch) => self.promise = Some(epoch),
             Change::Base(mark) => *self = Tail::starting_at(self.promise, mark),
-            Change::Truncate(to) if to.version <= self.base.version => {
+            Change::Truncate(to) if to.index <= self.base.index => {
                 *self = Tail::starting_at(self.promise, to);
             }
             Change::Truncate(to) => {
-                while self.runs.back().is_some_and(|(_, first)| *first > to.version) {
+                while self.runs.back().is_some_and(|(_, first)| *first > to.index) {
                     self.runs.pop_back();
                 }
                 self.last = to;
@@ -156,7 +156,7 @@ impl Tail {
     /// Moves the base up to a retained entry. Entries at or below it are gone.
     pub(crate) fn trim(&mut self, base: Mark) {
         self.base = base;
-        let first = base.version + 1;
+        let first = base.index + 1;
         while self.runs.len() > 1 && self.runs[1].1 <= first {
             self.runs.pop_front();
         }
@@ -176,8 +176,8 @@ mod tests {
         Epoch { counter, node: 1 }
     }
 
-    fn mark(counter: u64, version: u64) -> Mark {
-        Mark { epoch: epoch(counter), version }
+    fn mark(counter: u64, index: u64) -> Mark {
+        Mark { epoch: epoch(counter), index }
     }
 
     fn tail(marks: &[Mark]) -> Tail {
@@ -237,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_number_is_no_version() {
+    fn the_highest_number_is_no_index() {
         let mark = mark(1, u64::MAX);
-        let tail = Tail::starting_at(None, Mark { version: u64::MAX - 1, ..mark });
+        let tail = Tail::starting_at(None, Mark { index: u64::MAX - 1, ..mark });
         assert_eq!(tail.check(Change::Entry(mark)), Err(InvalidRecord::OutOfRange { mark }));
         assert_eq!(tail.check(Change::Base(mark)), Err(InvalidRecord::OutOfRange { mark }));
     }

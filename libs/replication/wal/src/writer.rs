@@ -115,7 +115,7 @@ impl<T> Writer<T> {
     }
 
     /// Drops the segments that hold only entries below `below`, oldest first, and returns the first retained
-    /// version. Their files are removed in the background. The promise and the base are preserved.
+    /// index. Their files are removed in the background. The promise and the base are preserved.
     ///
     /// Entries below `below` must never be needed or overwritten again: the caller has applied them and
     /// persisted the result elsewhere.

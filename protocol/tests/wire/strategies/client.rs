@@ -12,8 +12,8 @@ use quorumkv_protocol::client::{
 use quorumkv_protocol::{Request, RequestEnvelope, Response, ResponseEnvelope};
 
 use super::{
-    bytes, change_request, cluster, entry_id, epoch, error_code, member, node, number, outcome, refusal,
-    request_id, text, version, version4,
+    bytes, change_request, cluster, entry_id, epoch, error_code, index, member, node, number, outcome,
+    refusal, request_id, text, version, version4, write_id,
 };
 
 fn write() -> impl Strategy<Value = Write> {
@@ -67,7 +67,7 @@ pub(crate) fn request_envelope() -> impl Strategy<Value = RequestEnvelope> {
 }
 
 fn witness() -> impl Strategy<Value = Witness> {
-    (node(), any::<u32>(), entry_id(), epoch(), version(), option::of(entry_id()), any::<bool>()).prop_map(
+    (node(), any::<u32>(), entry_id(), epoch(), index(), option::of(write_id()), any::<bool>()).prop_map(
         |(node, round, last, promise, committed, touched, decided)| Witness {
             node,
             round,

@@ -13,7 +13,9 @@ use quorumkv_protocol::entry::{Asked, Body, Entry, Reconfiguration};
 use quorumkv_protocol::hello::{Hello, HelloReply, Limits, Role, VersionRange, Welcome};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal, Replacement};
 use quorumkv_protocol::mutation::{Effect, Mutation};
-use quorumkv_protocol::{ClientId, ClusterId, EntryId, Epoch, ErrorCode, NodeId, RequestId, Version};
+use quorumkv_protocol::{
+    ClientId, ClusterId, EntryId, Epoch, ErrorCode, LogIndex, NodeId, RequestId, Version, WriteId,
+};
 
 pub(crate) use client::{any_request_envelope, any_response_envelope, request_envelope, response_envelope};
 pub(crate) use peer::peer_envelope;
@@ -48,7 +50,15 @@ fn epoch() -> impl Strategy<Value = Epoch> {
 }
 
 fn entry_id() -> impl Strategy<Value = EntryId> {
-    (epoch(), version()).prop_map(|(epoch, version)| EntryId::new(epoch, version))
+    (epoch(), index()).prop_map(|(epoch, index)| EntryId::new(epoch, index))
+}
+
+fn write_id() -> impl Strategy<Value = WriteId> {
+    (epoch(), version()).prop_map(|(epoch, version)| WriteId::new(epoch, version))
+}
+
+fn index() -> impl Strategy<Value = LogIndex> {
+    number().prop_map(LogIndex::new)
 }
 
 fn request_id() -> impl Strategy<Value = RequestId> {

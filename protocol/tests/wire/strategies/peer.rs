@@ -8,15 +8,15 @@ use proptest::prelude::*;
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, Compared, Digest, Heartbeat, HeartbeatReply, KeyAnswer, KeyProbe,
-    PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply, SnapshotChunk,
-    SnapshotPosition, Standing, Vote, VoteReply,
+    LastWrite, PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample, ReadSampleReply,
+    SnapshotChunk, SnapshotPosition, Standing, Vote, VoteReply,
 };
 
-use super::{bytes, entry, entry_id, epoch, number, version};
+use super::{bytes, entry, entry_id, epoch, index, number, write_id};
 
 fn append() -> impl Strategy<Value = Append<Mutation>> {
     let entries = vec(entry().prop_map(Arc::new), 0..4);
-    (epoch(), entry_id(), entries, version()).prop_map(|(epoch, previous, entries, committed)| Append {
+    (epoch(), entry_id(), entries, index()).prop_map(|(epoch, previous, entries, committed)| Append {
         epoch,
         previous,
         entries,
@@ -33,8 +33,8 @@ fn vote() -> impl Strategy<Value = Vote<Mutation>> {
 
 fn append_reply() -> impl Strategy<Value = AppendReply> {
     prop_oneof![
-        (epoch(), version()).prop_map(|(epoch, durable)| AppendReply::Accepted { epoch, durable }),
-        (epoch(), version(), entry_id()).prop_map(|(epoch, at, hint)| AppendReply::Diverged {
+        (epoch(), index()).prop_map(|(epoch, durable)| AppendReply::Accepted { epoch, durable }),
+        (epoch(), index(), entry_id()).prop_map(|(epoch, at, hint)| AppendReply::Diverged {
             epoch,
             at,
             hint
@@ -44,7 +44,7 @@ fn append_reply() -> impl Strategy<Value = AppendReply> {
 
 fn vote_reply() -> impl Strategy<Value = VoteReply> {
     prop_oneof![
-        (epoch(), entry_id(), version()).prop_map(|(epoch, last, committed)| VoteReply::Granted {
+        (epoch(), entry_id(), index()).prop_map(|(epoch, last, committed)| VoteReply::Granted {
             epoch,
             last,
             committed
@@ -60,7 +60,7 @@ fn position() -> impl Strategy<Value = SnapshotPosition> {
 
 fn propagate() -> impl Strategy<Value = Propagate<Mutation>> {
     prop_oneof![
-        (epoch(), version()).prop_map(|(epoch, committed)| Propagate::Committed { epoch, committed }),
+        (epoch(), index()).prop_map(|(epoch, committed)| Propagate::Committed { epoch, committed }),
         append().prop_map(Propagate::Entries),
         epoch().prop_map(|epoch| Propagate::Restore { epoch }),
         (epoch(), entry_id(), option::of(position()), any::<bool>())
@@ -94,24 +94,29 @@ fn propagate_reply() -> impl Strategy<Value = PropagateReply<Mutation>> {
 }
 
 fn read_sample() -> impl Strategy<Value = ReadSample> {
-    let probe = (bytes(), option::of(entry_id())).prop_map(|(key, held)| KeyProbe { key, held });
+    let probe = (bytes(), option::of(write_id())).prop_map(|(key, held)| KeyProbe { key, held });
     (entry_id(), option::of(entry_id()), vec(probe, 0..5))
         .prop_map(|(configuration, pass, keys)| ReadSample { configuration, pass, keys })
 }
 
 fn standing() -> impl Strategy<Value = Standing> {
-    (entry_id(), epoch(), version()).prop_map(|(last, promise, committed)| Standing {
+    (entry_id(), epoch(), index()).prop_map(|(last, promise, committed)| Standing {
         last,
         promise,
         committed,
     })
 }
 
+fn last_write() -> impl Strategy<Value = LastWrite> {
+    (write_id(), option::of(index()))
+        .prop_map(|(id, index)| index.map_or(LastWrite::applied(id), |index| LastWrite { id, index }))
+}
+
 fn key_answer() -> impl Strategy<Value = KeyAnswer> {
     prop_oneof![
-        option::of(entry_id()).prop_map(|deleted| KeyAnswer::Absent { deleted }),
-        (entry_id(), any::<u32>(), option::of(bytes()))
-            .prop_map(|(id, checksum, value)| KeyAnswer::Present { id, checksum, value }),
+        option::of(last_write()).prop_map(|deleted| KeyAnswer::Absent { deleted }),
+        (last_write(), any::<u32>(), option::of(bytes()))
+            .prop_map(|(write, checksum, value)| KeyAnswer::Present { write, checksum, value }),
     ]
 }
 
@@ -121,17 +126,21 @@ fn read_sample_reply() -> impl Strategy<Value = ReadSampleReply> {
 }
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
-    let compare = (number(), version(), bytes(), any::<u32>())
-        .prop_map(|(round, version, begin, bytes)| Compare { round, version, begin, bytes });
-    (epoch(), version(), version(), option::of(compare))
-        .prop_map(|(epoch, committed, last, compare)| Heartbeat { epoch, committed, last, compare })
+    let compare = (number(), index(), bytes(), any::<u32>())
+        .prop_map(|(round, index, begin, bytes)| Compare { round, index: index, begin, bytes });
+    (epoch(), index(), index(), option::of(compare)).prop_map(|(epoch, committed, last, compare)| Heartbeat {
+        epoch,
+        committed,
+        last,
+        compare,
+    })
 }
 
 fn heartbeat_reply() -> impl Strategy<Value = HeartbeatReply> {
     let compared =
         (number(), any::<u128>()).prop_map(|(round, digest)| Compared { round, digest: Digest(digest) });
     let compared = option::of(compared);
-    (epoch(), epoch(), entry_id(), version(), any::<bool>(), any::<[bool; 2]>(), compared).prop_map(
+    (epoch(), epoch(), entry_id(), index(), any::<bool>(), any::<[bool; 2]>(), compared).prop_map(
         |(epoch, promise, durable, applied, restoring, [disk_full, damaged], compared)| HeartbeatReply {
             epoch,
             promise,

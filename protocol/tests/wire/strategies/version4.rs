@@ -188,8 +188,9 @@ pub(crate) fn mutation() -> BoxedStrategy<Mutation> {
         (bytes(), bytes(), meta()).prop_map(|(key, value, meta)| Effect::Put { key, value, meta }),
         bytes().prop_map(|key| Effect::Delete { key }),
     ];
-    (option::weighted(0.8, completion), vec(effect, 0..4), vec(control(), 0..2))
-        .prop_map(|(completion, effects, controls)| Mutation {
+    (option::weighted(0.8, completion), vec(effect, 0..4), vec(control(), 0..2), option::of(version()))
+        .prop_map(|(completion, effects, controls, version)| Mutation {
+            version,
             completion,
             effects: effects.into(),
             controls,

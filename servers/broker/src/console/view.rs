@@ -164,7 +164,7 @@ impl View {
             topics: topics.collect(),
             groups,
             rebalancing,
-            applied: state.applied.version.get(),
+            applied: state.applied.index.get(),
         }
     }
 }

@@ -200,7 +200,7 @@ impl Core {
         let mut partition = QuorumPartitionResult {
             leader_id: self.leader.unwrap_or(-1),
             leader_epoch: i32::try_from(applied.epoch.counter()).unwrap_or(i32::MAX),
-            high_watermark: i64::try_from(applied.version.get()).unwrap_or(i64::MAX),
+            high_watermark: i64::try_from(applied.index.get()).unwrap_or(i64::MAX),
             ..Default::default()
         };
         for member in self.state.members.members() {

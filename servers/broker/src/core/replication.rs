@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 use quorumkv_replica::PeerProgress;
 
 use super::{Answer, ApiError, Core, RequestId, broker_number};
@@ -24,7 +24,7 @@ pub(super) struct Replication {
     followers: Vec<PeerProgress>,
     /// Samples of the committed version with their times, oldest first. At most one is older than the maximum
     /// lag.
-    samples: VecDeque<(u64, Version)>,
+    samples: VecDeque<(u64, LogIndex)>,
     pending: Vec<Pending>,
 }
 
@@ -37,7 +37,7 @@ struct Pending {
     replicas: Vec<Option<usize>>,
     /// The number of the last change that it waits for, and a version that includes it once it is applied.
     after: u64,
-    version: Option<Version>,
+    version: Option<LogIndex>,
     deadline_ms: u64,
 }
 
@@ -75,7 +75,7 @@ impl Core {
         }
         let (now, samples) = (self.now.monotonic_ms, &mut self.replication.samples);
         if samples.back().is_none_or(|(at, _)| now >= at + SAMPLE_MS) {
-            samples.push_back((now, self.state.applied.version));
+            samples.push_back((now, self.state.applied.index));
         }
         while samples.get(1).is_some_and(|(at, _)| now >= at + MAX_LAG_MS) {
             samples.pop_front();
@@ -133,7 +133,7 @@ impl Core {
     pub(super) fn release_replicated(&mut self) {
         for mut pending in std::mem::take(&mut self.replication.pending) {
             if pending.after <= self.applied {
-                pending.version.get_or_insert(self.state.applied.version);
+                pending.version.get_or_insert(self.state.applied.index);
             }
             if pending.version.is_some_and(|version| self.is_decided(&mut pending, version)) {
                 let response = ProduceResponse { responses: pending.responses, ..Default::default() };
@@ -145,7 +145,7 @@ impl Core {
     }
 
     /// Whether every topic has its replicas or an error. Sets the errors.
-    fn is_decided(&self, pending: &mut Pending, version: Version) -> bool {
+    fn is_decided(&self, pending: &mut Pending, version: LogIndex) -> bool {
         let followers = self.replication.followers.iter().filter(|follower| follower.matched >= version);
         let mut holders: BTreeSet<i32> = followers.map(|follower| broker_number(follower.node)).collect();
         holders.insert(self.settings.me.id);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 
 use super::*;
 use crate::wire::Request;
@@ -133,7 +133,7 @@ impl Fixture {
     pub(super) fn commit(&mut self) {
         let change = self.log.pop_front().expect("something was proposed");
         self.committed += 1;
-        let id = EntryId::new(Epoch::new(1, NodeId::new(1)), Version::new(self.committed));
+        let id = EntryId::new(Epoch::new(1, NodeId::new(1)), LogIndex::new(self.committed));
         let entry = Arc::new(Entry { id, body: Body::Write(change).into() });
         self.core.handle(self.now, Input::Committed(vec![entry]));
         self.flush();

@@ -135,7 +135,7 @@ impl Owner {
             must_exist: data_dir.has_log(),
             files: wal::Options { wait_for_space: true, ..wal::Options::default() },
             retain_bytes: if discovery.is_some() { RETAINED_LOG_BYTES } else { 0 },
-            known_durable: if is_sole_voter { state.applied.version.get() } else { 0 },
+            known_durable: if is_sole_voter { state.applied.index.get() } else { 0 },
         };
         let (log, recovered) = LogWriter::open(
             &data_dir.log(),

@@ -60,7 +60,7 @@ pub fn take_over(
         }
     }
     let epoch = Epoch::new(recovered.promise.max(recovered.last.epoch).counter() + SKIPPED_EPOCHS, node);
-    (state.applied, state.members) = (EntryId::new(epoch, recovered.last.version.next()), members);
+    (state.applied, state.members) = (EntryId::new(epoch, recovered.last.index.next()), members);
     Ok(epoch)
 }
 

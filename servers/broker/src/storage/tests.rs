@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::SnapshotPosition;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use super::*;
 use crate::core::log::PartitionBatch;
@@ -42,7 +42,7 @@ impl TestStore {
     fn apply(&mut self, change: &Change) {
         self.store.apply(change, &self.state).expect("it is written");
         self.state.apply(change);
-        let version = self.state.applied.version.next();
+        let version = self.state.applied.index.next();
         self.state.applied = EntryId::new(Epoch::new(1, NodeId::new(1)), version);
     }
 
@@ -162,7 +162,7 @@ fn an_interrupted_transfer_restarts_and_copies_all_files() {
     for offset in [0, 20, 44] {
         assert_eq!(store.read(ID, offset, 10).ok(), data.store.read(ID, offset, 10).ok());
     }
-    assert!(snapshot.version > Version::ZERO);
+    assert!(snapshot.index > LogIndex::ZERO);
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl Harness {
         let now = Now { monotonic_ms: 10_000, steady_ms: 10_000, wall_ms: 1_700_000_000_000 };
         let logged = state.tree.last_zxid();
         let epoch = Epoch::new(state.applied.epoch.counter() + 1, NodeId::new(1));
-        let last = EntryId::new(epoch, state.applied.version.next());
+        let last = EntryId::new(epoch, state.applied.index.next());
         let keeper = Keeper::new(state, Settings::with_tick(400), now);
         let (sent, closed, notices) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut harness = Self { keeper, log: VecDeque::new(), last, now, logged, sent, closed, notices };
@@ -63,7 +63,7 @@ impl Harness {
 
     /// The next entry of the log.
     pub(super) fn entry(&mut self, body: Body<LoggedTxn>) -> Arc<Entry<LoggedTxn>> {
-        self.last.version = self.last.version.next();
+        self.last.index = self.last.index.next();
         Arc::new(Entry { id: self.last, body: body.into() })
     }
 
@@ -89,7 +89,7 @@ impl Harness {
             let effects = self.keeper.flush();
             for logged in effects.log {
                 self.logged = logged.txn.zxid;
-                self.last.version = self.last.version.next();
+                self.last.index = self.last.index.next();
                 self.log.push_back(Arc::new(Entry { id: self.last, body: Body::Write(logged).into() }));
             }
             for (connection, bytes) in effects.sends {

@@ -158,7 +158,7 @@ impl MemoryKeeper {
     /// Whether the log is so long that the ensemble should be replaced.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.driver.replica.status().last.version.get() >= MAX_ENTRIES
+        self.driver.replica.status().last.index.get() >= MAX_ENTRIES
     }
 
     /// Handles an event, and returns all that follows from it.

@@ -9,7 +9,7 @@ use std::fs;
 
 use quorumkv_links::log::mark;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_wal as wal;
 
 use super::directory::{DataDirectory, LOG, SNAPSHOTS, io_error};
@@ -33,7 +33,7 @@ pub(super) fn convert(
     let zxid = tree.last_zxid();
     let applied = match u64::try_from(zxid).expect("a zxid is not negative") {
         0 => EntryId::ZERO,
-        version => EntryId::new(Epoch::new(1, node), Version::new(version)),
+        version => EntryId::new(Epoch::new(1, node), LogIndex::new(version)),
     };
     begin(directory, options, &State { tree, applied, members })?;
     tracing::info!(zxid = format_args!("{zxid:#x}"), "converted the data directory to its new format");
@@ -95,11 +95,11 @@ fn recover(directory: &DataDirectory) -> Result<Tree, OpenError> {
     // Opened for writing, because that truncates a torn tail and checks the rest.
     let (log, found) = wal::Log::open(directory.log(), wal::Options::default(), known_durable)?;
     let last = u64::try_from(tree.last_zxid()).expect("a zxid is not negative");
-    if last < found.base.version {
+    if last < found.base.index {
         let snapshot = format!("the newest undamaged snapshot is of zxid {last:#x}");
-        return Err(OpenError::Gap { snapshot, log: directory.log(), first: found.base.version + 1 });
+        return Err(OpenError::Gap { snapshot, log: directory.log(), first: found.base.index + 1 });
     }
-    replay(&log.reader(), &mut tree, found.last.version)?;
+    replay(&log.reader(), &mut tree, found.last.index)?;
     Ok(tree)
 }
 
@@ -108,7 +108,7 @@ fn replay(reader: &wal::Reader, tree: &mut Tree, last: u64) -> Result<(), OpenEr
     while next <= last {
         for entry in reader.read(next, REPLAY_BYTES)? {
             tree.apply(&decode(&entry)?);
-            next = entry.mark.version + 1;
+            next = entry.mark.index + 1;
         }
     }
     Ok(())
@@ -116,7 +116,7 @@ fn replay(reader: &wal::Reader, tree: &mut Tree, last: u64) -> Result<(), OpenEr
 
 /// Decodes a transaction.
 pub(super) fn decode(entry: &wal::Entry) -> Result<Txn, OpenError> {
-    let zxid = entry.mark.version;
+    let zxid = entry.mark.index;
     let no_txn = |reason: String| OpenError::NoTxn { zxid, reason };
     let (txn, rest) =
         postcard::take_from_bytes::<Txn>(&entry.payload).map_err(|error| no_txn(error.to_string()))?;

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, Epoch, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex};
 
 use super::directory::{DataDirectory, SINGLE, io_error};
 use super::{Directory, Ensemble, Identity, Old, OpenError, Options};
@@ -142,7 +142,7 @@ impl DataDirectory {
 /// The state with which a standalone server begins. It counts as one entry, so that it gets a snapshot.
 fn first_state(identity: &Identity, tree: Tree) -> State {
     let members = identity.ensemble.as_ref().map_or(Configuration::UNKNOWN, Ensemble::configuration);
-    State { tree, applied: EntryId::new(Epoch::new(1, identity.node), Version::new(1)), members }
+    State { tree, applied: EntryId::new(Epoch::new(1, identity.node), LogIndex::new(1)), members }
 }
 
 fn now_ms() -> i64 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorumkv_fuzzing::{Case, fuzz, peak_of, texts};
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_wal as wal;
 
 use super::directory::parse_format;
@@ -51,7 +51,7 @@ fn txn() {
     let sample = |change| written(&Txn { zxid: ZXID, session: -2, time_ms: 300, change });
     let epoch = wal::Epoch { counter: 1, node: 0 };
     fuzz!(changes().into_iter().map(sample).collect(), move |case: &mut Case| {
-        let mark = wal::Mark { epoch, version: ZXID.unsigned_abs() };
+        let mark = wal::Mark { epoch, index: ZXID.unsigned_abs() };
         let entry = wal::Entry { mark, payload: Bytes::copy_from_slice(&case.bytes) };
         let (decoded, taken) = peak_of(|| convert::decode(&entry));
         let bound = 64 * case.bytes.len() + (4 << 20);
@@ -71,19 +71,19 @@ fn snapshot_file() {
         let length = u32::try_from(position.len()).expect("it is short").to_be_bytes();
         let position = if format == 1 { Vec::new() } else { [&length[..], &position].concat() };
         let body = [position, encoded(&state.tree)].concat();
-        let version = state.applied.version.get().to_be_bytes();
+        let version = state.applied.index.get().to_be_bytes();
         let mut bytes = [&b"qkvksnap"[..], &format.to_be_bytes(), &version, &body].concat();
         bytes.extend((body.len() as u64).to_be_bytes());
         bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
         bytes
     };
     let state = |tree: Tree| {
-        let version = Version::new(tree.last_zxid().unsigned_abs());
+        let version = LogIndex::new(tree.last_zxid().unsigned_abs());
         let members = Configuration::first(vec![Member { node: NodeId::new(1), address: "a:1".to_owned() }]);
         State { tree, applied: EntryId::new(Epoch::new(1, NodeId::new(1)), version), members }
     };
     let states: Vec<State> = samples().into_iter().map(state).collect();
-    let last = states.last().expect("there are some").applied.version.get();
+    let last = states.last().expect("there are some").applied.index.get();
     let files = states.iter().flat_map(|state| [file(1, state), file(2, state)]).collect();
     fuzz!(files, move |case: &mut Case| {
         let bytes = &mut case.bytes;

@@ -7,7 +7,7 @@ use quorumkv_links::log::{LogOptions, OpenLogError, Synced, entry_id, read_entri
 use quorumkv_links::{LogWriter, Routes};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, Version};
+use quorumkv_protocol::{EntryId, LogIndex};
 use quorumkv_replica::{PersistId, Recovered};
 use quorumkv_wal as wal;
 
@@ -78,7 +78,7 @@ pub(super) fn recover(
         OpenLogError::Gap { base, .. } => OpenError::Gap {
             snapshot: describe(snapshots.last(), &damaged),
             log: directory.log(),
-            first: base.version.get() + 1,
+            first: base.index.get() + 1,
         },
         error => OpenError::Replica(error),
     })?;
@@ -95,7 +95,7 @@ pub(super) fn recover(
         // Operators choose the server for a rescue by it, so the unconfirmed entries count.
         zxid = format_args!("{:#x}", logged.unwrap_or_else(|| state.tree.last_zxid())),
         snapshot = %snapshot,
-        replayed = state.applied.version.since(snapshot.version),
+        replayed = state.applied.index.since(snapshot.index),
         // Only the ensemble can confirm that these are committed.
         to_confirm = recovered.unapplied.len(),
         "recovered"
@@ -136,10 +136,10 @@ pub(super) fn load_newest(
 /// entries may not be. Damage to the log is reported when it is opened.
 fn replay(path: &Path, state: &mut State) -> Result<u64, OpenError> {
     let Ok(Some((reader, found))) = wal::Log::read_only(path) else { return Ok(0) };
-    let reaches = reader.mark(state.applied.version.get()).map(entry_id) == Some(state.applied);
+    let reaches = reader.mark(state.applied.index.get()).map(entry_id) == Some(state.applied);
     let mut bytes = 0;
-    while reaches && state.applied.version.get() < found.last.version {
-        let entries = read_entries(&reader, state.applied.version.next(), REPLAY_BYTES)
+    while reaches && state.applied.index.get() < found.last.index {
+        let entries = read_entries(&reader, state.applied.index.next(), REPLAY_BYTES)
             .map_err(|error| OpenError::Replica(OpenLogError::Read(error)))?;
         for entry in entries {
             if entry.configuration().is_some() {
@@ -183,5 +183,5 @@ fn set_aside(directory: &Path, version: u64, faults: &Faults) {
 
 /// An entry id for callers that need only its version.
 pub(super) const fn entry_at(version: u64) -> EntryId {
-    EntryId::new(EntryId::ZERO.epoch, Version::new(version))
+    EntryId::new(EntryId::ZERO.epoch, LogIndex::new(version))
 }

@@ -160,16 +160,16 @@ fn read_holdings(directory: &DataDirectory, identity: &Identity) -> Result<Holdi
     if let Some(wal::Salvaged { reader, recovered: log, .. }) = log {
         // The snapshot is committed, so a log that differs from it continues with entries that never were.
         let applied = holdings.state().applied;
-        let is_replaced = reader.mark(applied.version.get()).is_some_and(|mark| entry_id(mark) != applied);
-        while !is_replaced && holdings.state().applied.version.get() < log.last.version {
-            let entries = read_entries(&reader, holdings.state().applied.version.next(), REPLAY_BYTES);
+        let is_replaced = reader.mark(applied.index.get()).is_some_and(|mark| entry_id(mark) != applied);
+        while !is_replaced && holdings.state().applied.index.get() < log.last.index {
+            let entries = read_entries(&reader, holdings.state().applied.index.next(), REPLAY_BYTES);
             for entry in entries.map_err(|error| OpenError::Rescue(error.to_string()))? {
                 holdings.append(&entry);
             }
         }
     }
     // Even a damaged snapshot proves how far the server had come.
-    if has_lost_log || Some(holdings.state().applied.version.get()) < newest {
+    if has_lost_log || Some(holdings.state().applied.index.get()) < newest {
         check_loss_is_accepted(directory.path(), holdings.state())?;
     }
     Ok(holdings)

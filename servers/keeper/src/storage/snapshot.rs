@@ -127,7 +127,7 @@ pub(super) fn write(
     faults: &Faults,
     min_free: u64,
 ) -> Result<SnapshotMeta, SnapshotError> {
-    let version = state.applied.version.get();
+    let version = state.applied.index.get();
     let path = path(directory, version);
     let new = path.with_extension(format!("{version:016x}.new"));
     let file = faults.create(&new).map_err(io_error("create", &new))?;
@@ -213,7 +213,7 @@ pub(super) fn decode<R: Read>(
     }
     let is_its_own = match format {
         SINGLE => u64::try_from(tree.last_zxid()) == Ok(version),
-        _ => applied.version.get() == version,
+        _ => applied.index.get() == version,
     };
     if !is_its_own {
         return Err(damaged("its content is of another entry"));

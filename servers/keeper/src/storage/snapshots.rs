@@ -98,7 +98,7 @@ impl Snapshots {
         let now = log + self.retained.iter().map(|meta| meta.bytes).sum::<u64>();
         let one = state.tree.data_bytes() + ZNODE_BYTES * state.tree.len() as u64;
         let is_worth_trying = self.failed_at.is_none_or(|at| at.elapsed() >= RETRY_PAUSE);
-        state.applied.version.get() > self.newest().version.max(self.tried)
+        state.applied.index.get() > self.newest().version.max(self.tried)
             && is_worth_trying
             && one + options.min_free_bytes / 2 <= free
             && now > 4 * (one + options.segment_bytes)
@@ -112,13 +112,13 @@ impl Snapshots {
     /// settings say, because the disk would then be busy with snapshots most of the time.
     fn is_due(&self, state: &State, options: &Options) -> bool {
         let newest = self.newest();
-        let txns = state.applied.version.get().saturating_sub(newest.version.max(self.tried));
+        let txns = state.applied.index.get().saturating_sub(newest.version.max(self.tried));
         let enough = txns >= options.snapshot_txns || self.logged_bytes >= options.snapshot_bytes;
         txns > 0 && enough && self.logged_bytes >= newest.bytes / 2
     }
 
     fn begin(&mut self, state: State, options: &Options) {
-        let (version, directory) = (state.applied.version.get(), self.directory.clone());
+        let (version, directory) = (state.applied.index.get(), self.directory.clone());
         // Half of the reserved space is for the log alone.
         let (faults, min_free) = (options.faults.clone(), options.min_free_bytes / 2);
         let work = move || {

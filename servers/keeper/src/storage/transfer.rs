@@ -127,7 +127,7 @@ impl SnapshotReceiver {
             move |source| SnapshotError::Io { action, path, source }
         };
         let bytes = fs::metadata(&incoming).map_err(io_error("read", &incoming))?.len();
-        let version = id.version.get();
+        let version = id.index.get();
         let state = snapshot::decode(&incoming, version, bytes, || File::open(&incoming))?;
         let path = snapshot::path(&self.directory, version);
         let file = File::open(&incoming).map_err(io_error("open", &incoming))?;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorumkv_checker::transactional::{Coverage, History, Tolerance, check};
+use quorumkv_checker::transactional::{Coverage, Tolerance, check};
 use quorumkv_tests::cluster::wait_until;
 use quorumkv_workload::{Settings, Workload};
 use tokio::task::spawn_blocking;
@@ -65,7 +65,7 @@ pub(crate) fn start(cluster: &Cluster, options: &Options) -> Result<Vec<(Port, W
 /// The page cannot be written.
 pub(crate) async fn finish(port: Port, workload: Workload, page: &Path) -> Result<Result<Coverage, String>> {
     let history = match workload.finish(PATIENCE).await {
-        Ok(history) => History { has_revisions: port == Port::Etcd, ..history },
+        Ok(history) => history,
         Err(incomplete) => return Ok(Err(format!("although no fault is active, {incomplete}"))),
     };
     match spawn_blocking(move || check(&history, TOLERANCE)).await? {

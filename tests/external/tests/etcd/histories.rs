@@ -58,7 +58,6 @@ async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<(
     }
     let mut history = workload.finish(WAIT_TIMEOUT).await?;
     ensure!(ports.problems().is_empty(), "{:?}", ports.problems());
-    history.has_revisions = true;
     let coverage = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
     let resumptions = ports.resumptions.load(Ordering::Relaxed);
     println!("{coverage:?}, {resumptions} resumptions");

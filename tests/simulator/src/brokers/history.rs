@@ -9,7 +9,7 @@ use quorumkv_broker::core::log::{Change, PartitionBatch, PartitionId};
 use quorumkv_broker::wire::batch::Batch;
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 
 use super::admins::SETTINGS;
 use super::compaction::{Key, keyed_record};
@@ -56,7 +56,7 @@ pub(super) struct Origin {
 
 /// Everything committed so far.
 pub(super) struct History {
-    entries: BTreeMap<Version, Arc<Entry<Change>>>,
+    entries: BTreeMap<LogIndex, Arc<Entry<Change>>>,
     records: Records,
     /// The last sequence number of each idempotent producer.
     numbers: BTreeMap<i64, i32>,

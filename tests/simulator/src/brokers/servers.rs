@@ -74,7 +74,7 @@ impl Server {
             .as_ref()
             .map_or(&self.storage.saved[1].state, |process| process.core.state())
             .applied;
-        applied.version >= entry.version || self.storage.disk.synced.holds(entry)
+        applied.index >= entry.index || self.storage.disk.synced.holds(entry)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorumkv_keeper::core::txn::{Change, LoggedTxn};
 use quorumkv_protocol::entry::{Body, Entry};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{LogIndex, NodeId};
 
 use crate::cluster::record_committed;
 
@@ -19,7 +19,7 @@ pub(super) const LOCK: &str = "/lock";
 /// All committed entries.
 #[derive(Default)]
 pub(super) struct History {
-    entries: BTreeMap<Version, Arc<Entry<LoggedTxn>>>,
+    entries: BTreeMap<LogIndex, Arc<Entry<LoggedTxn>>>,
     last_zxid: i64,
     /// The number of each client's last executed request.
     done: BTreeMap<usize, u64>,

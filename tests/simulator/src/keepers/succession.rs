@@ -10,7 +10,7 @@ use quorumkv_keeper::core::ensemble::{
 use quorumkv_keeper::core::state::State;
 use quorumkv_keeper::storage::open_rescued_epoch;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId};
 
 use super::history::History;
 use super::members::{list, number};
@@ -167,7 +167,7 @@ impl World {
         let server = self.server(node);
         let mut state = State {
             tree: holdings.state().tree.clone(),
-            applied: EntryId::new(Epoch::new(1, node), Version::new(1)),
+            applied: EntryId::new(Epoch::new(1, node), LogIndex::new(1)),
             members: server.storage.saved[0].members.clone(),
         };
         open_rescued_epoch(&mut state, time_ms);

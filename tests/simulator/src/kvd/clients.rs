@@ -217,8 +217,7 @@ impl World {
     /// Sends a write or a read that is not retried and must succeed.
     pub(crate) fn demand(&mut self, node: NodeId, write: bool) -> Token {
         let key = Bytes::from_static(b"k0");
-        let committed = self.invariants.committed_entries();
-        self.clients.client(0).since = Version::new(committed);
+        self.clients.client(0).since = self.invariants.committed_version();
         let kind = if write { self.compose_write(0, key) } else { Request::Read(key) };
         let token = self.issue(0, node, kind, 1, 2_000_000);
         self.schedule(0, Event::ClientArrives(token));
@@ -344,9 +343,9 @@ impl World {
             (Request::Scan, Reply::Ready) => {
                 self.summary.scans += 1;
                 let process = self.nodes[&sent.node].process.as_ref().expect("it just answered");
-                let at = process.store.borrow().applied;
-                self.clients.history.ends(token, Response::Scanned { at: at.version });
-                at.version
+                let at = process.store.borrow().version;
+                self.clients.history.ends(token, Response::Scanned { at });
+                at
             }
             (Request::Read(_) | Request::Scan, Reply::Failed { .. }) => return false,
             (_, reply) => panic!("{token:?} has a response of another kind: {reply:?}"),
@@ -364,8 +363,7 @@ impl World {
         outcome: Outcome,
         version: Version,
     ) {
-        let committed = self.invariants.committed_entries();
-        assert!(version.get() <= committed, "{request} is acknowledged before it is committed");
+        self.invariants.check_committed(request);
         self.clients.history.ends(token, Response::Written { request, outcome, version });
     }
 

@@ -326,7 +326,7 @@ impl World {
         }
     }
 
-    /// Checkpoints a node's state and trims its log to a version at or below the checkpoint.
+    /// Checkpoints a node's state and trims its log to an index at or below the checkpoint.
     fn save(&mut self, id: NodeId) {
         let outruns = self.plan.state_outruns_log;
         let (trims, keep, delay) =
@@ -339,9 +339,9 @@ impl World {
             return;
         }
         node.saved = process.store.borrow().clone();
-        let version = quorumkv_protocol::Version::new(applied.version.get().saturating_sub(keep));
+        let index = quorumkv_protocol::LogIndex::new(applied.index.get().saturating_sub(keep));
         if trims
-            && let Some(base) = node.disk.written.id_at(version)
+            && let Some(base) = node.disk.written.id_at(index)
             && node.disk.trim(base)
         {
             node.journal.trim(base);

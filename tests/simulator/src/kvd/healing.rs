@@ -186,7 +186,7 @@ impl World {
             let role = if id == leader { NodeRole::Leader } else { NodeRole::Follower };
             let follows = status.role == role && status.promise == leading.promise;
             let is_intact = !status.restoring && !status.damaged;
-            follows && is_intact && status.last == leading.last && status.applied == leading.last.version
+            follows && is_intact && status.last == leading.last && status.applied == leading.last.index
         };
         let is_quiescent = |(id, status): (NodeId, Status)| match configuration.member(id) {
             Some(_) => agrees((id, status)),

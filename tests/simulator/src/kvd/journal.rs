@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{Encoded, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{Encoded, EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_replica::LogRecord;
 use quorumkv_wal as wal;
 
@@ -45,8 +45,8 @@ impl Journal {
         let log = self.log.insert(log.in_steps());
         let reader = log.reader();
         let mut entries: VecDeque<Arc<Entry>> = VecDeque::new();
-        let mut next = found.base.version + 1;
-        while next <= found.last.version {
+        let mut next = found.base.index + 1;
+        while next <= found.last.index {
             for entry in reader.read(next, u64::MAX).expect("what was recovered can be read") {
                 let body = Encoded::decode(entry.payload).expect("an intact record holds an entry");
                 entries.push_back(Arc::new(Entry { id: id(entry.mark), body }));
@@ -92,13 +92,13 @@ impl Journal {
 
     /// Deletes whole segments up to `base`.
     pub(crate) fn trim(&mut self, base: EntryId) {
-        self.log().trim(base.version.get() + 1);
+        self.log().trim(base.index.get() + 1);
     }
 
     /// Whether reading the log returns these entries.
     pub(crate) fn reads_as(&self, entries: &[Arc<Entry>]) -> bool {
         let (Some(first), Some(log)) = (entries.first(), &self.log) else { return true };
-        let Ok(found) = log.reader().read(first.id.version.get(), u64::MAX) else { return false };
+        let Ok(found) = log.reader().read(first.id.index.get(), u64::MAX) else { return false };
         let is_same = |(entry, found): (&Arc<Entry>, &wal::Entry)| {
             mark(entry.id) == found.mark && *entry.body.bytes() == found.payload
         };
@@ -145,7 +145,7 @@ fn wal_epoch(epoch: Epoch) -> wal::Epoch {
 }
 
 fn mark(id: EntryId) -> wal::Mark {
-    wal::Mark { epoch: wal_epoch(id.epoch), version: id.version.get() }
+    wal::Mark { epoch: wal_epoch(id.epoch), index: id.index.get() }
 }
 
 fn epoch(epoch: wal::Epoch) -> Epoch {
@@ -153,5 +153,5 @@ fn epoch(epoch: wal::Epoch) -> Epoch {
 }
 
 fn id(mark: wal::Mark) -> EntryId {
-    EntryId::new(epoch(mark.epoch), Version::new(mark.version))
+    EntryId::new(epoch(mark.epoch), LogIndex::new(mark.index))
 }

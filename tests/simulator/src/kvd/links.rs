@@ -78,7 +78,7 @@ impl World {
         }
         if self.network.permits(pair) {
             self.network.connect(pair);
-            if self.plan.workload.is_some() {
+            if self.plan.workload.is_some() || self.counts_versions {
                 let protocol = self.nodes[&pair.0].protocol.min(self.nodes[&pair.1].protocol);
                 self.input(pair.0, Input::PeerProtocol { node: pair.1, protocol });
             }

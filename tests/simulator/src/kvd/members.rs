@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
-use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId};
 use quorumkv_replica::{Input, Membership, Reply, Token};
 
 use crate::kvd::node::Node;
@@ -144,7 +144,7 @@ impl World {
         let (sequence, keeps_floor) = (self.members.sequence, self.rng.bool());
         let request = RequestId { client: ClientId::new(1_000_000), sequence };
         let floor = if keeps_floor { sequence.saturating_sub(5).max(1) } else { sequence };
-        let since = Version::new(self.invariants.committed_entries());
+        let since = self.invariants.committed_version();
         self.send_change(at, ChangeRequest { request, floor, since, change, force });
     }
 
@@ -182,9 +182,9 @@ impl World {
             )
         });
         match reply {
-            Reply::Written { version, .. } => {
+            Reply::Written { .. } => {
                 self.summary.changes += 1;
-                self.invariants.change_acknowledged(&request, *version);
+                self.invariants.change_acknowledged(&request);
             }
             Reply::Refused(_) => self.summary.refusals += 1,
             Reply::NotLeader { .. } | Reply::Failed { .. } => {}
@@ -323,8 +323,8 @@ impl World {
     fn possible_configurations(&self) -> impl Iterator<Item = &Configuration> {
         let committed = self.invariants.committed_configuration().id;
         self.members.logged.values().filter(move |configuration| {
-            let version = configuration.id.version.get();
-            configuration.id == committed || version > self.invariants.committed_entries()
+            let index = configuration.id.index.get();
+            configuration.id == committed || index > self.invariants.committed_entries()
         })
     }
 

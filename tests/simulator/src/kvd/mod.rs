@@ -20,7 +20,7 @@ mod world;
 #[cfg(debug_assertions)]
 mod wrong;
 
-pub use applications::WITH_USERS;
+pub use applications::{WITH_GAPS, WITH_USERS};
 pub use run::{nodes, run};
 pub use shrink::{Reduction, Shrunk, shrink};
 pub use summary::Summary;

@@ -12,7 +12,7 @@ use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::SnapshotChunk;
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 use quorumkv_replica::{
     DigestTask, Effects, Input, LogRecord, Notice, PersistId, Recovered, Replica, StepDownReason,
 };
@@ -64,15 +64,15 @@ pub(crate) struct Process {
     knew_damage: bool,
     /// Whether a snapshot has replaced a corrupt state, and the replica has not been told yet.
     pub(crate) replaced_corrupt: bool,
-    /// The version of its last active configuration.
-    configured: Version,
+    /// The index of its last active configuration.
+    configured: LogIndex,
     /// The configurations active during its last step, oldest first.
     pub(crate) counted: Vec<Configuration>,
     /// Pending state operations, executed in order.
     pub(crate) jobs: VecDeque<Job>,
     /// When the last completion is reported to the replica, to keep reports in order.
     pub(crate) reported: u64,
-    /// The digest to compute when the state reaches its version.
+    /// The digest to compute when the state reaches its index.
     pub(crate) digest: Option<DigestTask>,
     pub(crate) staged: Option<Staged>,
     pub(crate) serving: BTreeMap<EntryId, Snapshot>,
@@ -132,9 +132,12 @@ impl World {
     /// Starts a node with what it has on disk.
     pub(crate) fn start(&mut self, id: NodeId) {
         let (mut settings, workload) = (self.plan.settings.clone(), self.plan.workload);
-        // In the runs with users, a leader enables its protocol version without a request that needs it.
-        if self.seed >= crate::kvd::WITH_USERS && self.nodes[&id].protocol == TRANSACTIONS {
-            settings.protocol = TRANSACTIONS;
+        if self.nodes[&id].incarnation == 0 && !self.nodes[&id].gone {
+            self.install_release(id);
+        }
+        // Before transactions, no leader enabled its protocol version without a request that needs it.
+        if self.counts_versions && self.nodes[&id].protocol > TRANSACTIONS {
+            settings.protocol = self.nodes[&id].protocol;
         }
         // In a seventh of the runs, the state is larger than its cache.
         let read_ahead = ReadAhead::lasting(if self.seed % 7 == 6 { 3 } else { 0 });
@@ -167,7 +170,7 @@ impl World {
             recovered_bytes,
             knew_damage: false,
             replaced_corrupt: false,
-            configured: Version::ZERO,
+            configured: LogIndex::ZERO,
             counted: Vec::new(),
             jobs: VecDeque::new(),
             reported: 0,
@@ -177,9 +180,6 @@ impl World {
             requests: Requests::default(),
             hub: workload.map(|workload| Hub::new(&node.saved, workload.ring_bytes)),
         });
-        if incarnation == 1 {
-            self.install_release(id);
-        }
         if is_reset {
             self.invariants.log_reset(id);
         }
@@ -347,7 +347,7 @@ impl World {
             self.invariants.committed(id, &effects.apply, &self.nodes);
             if self.plan.workload.is_some() {
                 self.invariants.execute_committed(self.moment(), &mut self.summary);
-                let committed = Version::new(self.invariants.committed_entries());
+                let committed = LogIndex::new(self.invariants.committed_entries());
                 self.invariants.ages.committed(committed, self.now, &self.nodes);
             }
             mutant!(EventsBeforeState => self.publish_early(id, &effects.apply));
@@ -394,8 +394,8 @@ impl World {
             Notice::SteppedDown { reason: StepDownReason::Removed, .. } => self.summary.abdications += 1,
             Notice::Reconfigured { id: by } => {
                 if let Some(process) = &mut self.node(id).process {
-                    let before = std::mem::replace(&mut process.configured, by.version);
-                    self.summary.dropped += u64::from(by.version < before);
+                    let before = std::mem::replace(&mut process.configured, by.index);
+                    self.summary.dropped += u64::from(by.index < before);
                 }
             }
             Notice::Promises { behind: Some(_), .. } => self.summary.adopted += 1,

@@ -1,6 +1,7 @@
 //! Runs one seed and captures its failure.
 
 use crate::failure::{Failure, caught};
+use crate::kvd::applications::WITH_GAPS;
 use crate::kvd::faults::Occurrence;
 use crate::kvd::plan::Plan;
 use crate::kvd::shrink::Reduction;
@@ -19,7 +20,7 @@ pub fn run(seed: u64, reduction: &Reduction, trace: Trace) -> Result<Summary, Fa
 /// How many nodes a seed's cluster begins with.
 #[must_use]
 pub fn nodes(seed: u64) -> u64 {
-    Plan::of_seed(seed).0.nodes
+    Plan::of_seed(seed & !WITH_GAPS).0.nodes
 }
 
 /// How a run fails, and the faults that happened in it; `None` if it does not fail.

@@ -69,9 +69,9 @@ impl World {
                     done.extend(process.digested());
                 }
                 if let Some(hub) = &mut process.hub {
-                    hub.applied(&entries);
+                    hub.applied(&entries, process.store.borrow().version);
                 }
-                done.extend(entries.last().map(|last| Input::Applied(last.id.version)));
+                done.extend(entries.last().map(|last| Input::Applied(last.id.index)));
             }
             Job::WriteChunk(chunk) if spoil => {
                 process.staged = None;

@@ -11,7 +11,7 @@ use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{PeerEnvelope, SnapshotPosition};
 use quorumkv_replica::{Election, Input, LogRead, PersistId, Timestamp, Token};
 
-use crate::kvd::applications::{Applications, Replay};
+use crate::kvd::applications::{Applications, Replay, WITH_GAPS};
 use crate::kvd::clients::Clients;
 use crate::kvd::faults::{Fault, Occurrence};
 use crate::kvd::invariants::Invariants;
@@ -101,6 +101,8 @@ pub(crate) struct World {
     trace: Trace,
     hash: u64,
     pub(crate) seed: u64,
+    /// Whether upgraded nodes count versions.
+    pub(crate) counts_versions: bool,
     /// The parts that are left out of this run.
     pub(crate) reduction: Reduction,
     /// Number of faults scheduled, by kind.
@@ -111,6 +113,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, trace: Trace, reduction: &Reduction) -> Self {
+        let (counts_versions, seed) = (seed & WITH_GAPS == 0, seed & !WITH_GAPS);
         let (plan, rng) = Plan::of_seed(seed);
         let applications = Applications::new(seed);
         // The lowest bit has chosen the workload.
@@ -146,6 +149,7 @@ impl World {
             rng,
             plan,
             seed,
+            counts_versions,
             reduction: reduction.clone(),
             occurred: BTreeMap::new(),
             happened: Vec::new(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumkv_protocol::entry::{Entry, Payload};
 use quorumkv_protocol::mutation::Mutation;
-use quorumkv_protocol::{EntryId, Epoch, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex};
 use quorumkv_replica::{LogRecord, Outgoing, PersistId, Recovered};
 
 /// The result of reading a log's records from the beginning.
@@ -44,17 +44,17 @@ impl<P: Payload> Image<P> {
         self.entries.back().map_or(self.base, |entry| entry.id)
     }
 
-    /// The id of the entry at `version`; `None` before the base and after the last.
-    pub(crate) fn id_at(&self, version: Version) -> Option<EntryId> {
-        if version == self.base.version {
+    /// The id of the entry at `index`; `None` before the base and after the last.
+    pub(crate) fn id_at(&self, index: LogIndex) -> Option<EntryId> {
+        if index == self.base.index {
             return Some(self.base);
         }
-        let index = version.get().checked_sub(self.base.version.get() + 1)?;
+        let index = index.get().checked_sub(self.base.index.get() + 1)?;
         self.entries.get(usize::try_from(index).ok()?).map(|entry| entry.id)
     }
 
     pub(crate) fn holds(&self, id: EntryId) -> bool {
-        self.id_at(id.version) == Some(id)
+        self.id_at(id.index) == Some(id)
     }
 
     fn take(&mut self, record: &LogRecord<P>) {
@@ -64,12 +64,12 @@ impl<P: Payload> Image<P> {
                 self.promise = *epoch;
             }
             LogRecord::Entry(entry) => {
-                let version = entry.id.version;
-                assert!(version > self.base.version, "entry {} lies before the log's base", entry.id);
-                while self.last().version >= version {
+                let index = entry.id.index;
+                assert!(index > self.base.index, "entry {} lies before the log's base", entry.id);
+                while self.last().index >= index {
                     self.entries.pop_back();
                 }
-                assert_eq!(self.last().version.next(), version, "the log has no gaps");
+                assert_eq!(self.last().index.next(), index, "the log has no gaps");
                 self.entries.push_back(Arc::clone(entry));
             }
             LogRecord::Base(base) => {
@@ -79,37 +79,37 @@ impl<P: Payload> Image<P> {
         }
     }
 
-    fn truncate_after(&mut self, version: Version) {
-        while self.last().version > version && self.entries.pop_back().is_some() {}
+    fn truncate_after(&mut self, index: LogIndex) {
+        while self.last().index > index && self.entries.pop_back().is_some() {}
     }
 
     /// Whether `found` is a valid recovery of this log. It may start earlier, since trimming deletes whole
     /// segments.
     fn is_read_as(&self, found: &Self) -> bool {
         let same = self.promise == found.promise && self.last() == found.last();
-        let first = self.base.version.max(found.base.version).next();
+        let first = self.base.index.max(found.base.index).next();
         let tail = |image: &Self| {
-            let skip = usize::try_from(first.since(image.base.version) - 1).expect("logs are short");
+            let skip = usize::try_from(first.since(image.base.index) - 1).expect("logs are short");
             image.entries.iter().skip(skip).cloned().collect::<Vec<_>>()
         };
-        same && found.base.version <= self.base.version && tail(self) == tail(found)
+        same && found.base.index <= self.base.index && tail(self) == tail(found)
     }
 
     fn trim(&mut self, base: EntryId) {
         if self.holds(base) {
-            self.entries.retain(|entry| entry.id.version > base.version);
+            self.entries.retain(|entry| entry.id.index > base.index);
             self.base = base;
         }
     }
 
     /// Entries from `from` on, up to `max_bytes` of them but at least one; none if the log no longer has
     /// them.
-    pub(crate) fn read(&self, from: Version, max_bytes: usize) -> Vec<Arc<Entry<P>>> {
-        if from <= self.base.version {
+    pub(crate) fn read(&self, from: LogIndex, max_bytes: usize) -> Vec<Arc<Entry<P>>> {
+        if from <= self.base.index {
             return Vec::new();
         }
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for entry in self.entries.iter().filter(|entry| entry.id.version >= from) {
+        for entry in self.entries.iter().filter(|entry| entry.id.index >= from) {
             bytes += 200;
             if !entries.is_empty() && bytes > max_bytes {
                 break;
@@ -163,9 +163,9 @@ impl<P: Payload> Disk<P> {
                 break;
             }
             match next.next() {
-                Some(LogRecord::Entry(entry)) if entry.id.version <= image.last().version => {
+                Some(LogRecord::Entry(entry)) if entry.id.index <= image.last().index => {
                     // A node truncates entries before it overwrites them.
-                    image.truncate_after(entry.id.version.previous());
+                    image.truncate_after(entry.id.index.previous());
                     if image.is_read_as(found) {
                         break;
                     }
@@ -201,11 +201,11 @@ impl<P: Payload> Disk<P> {
     /// The recovered log of a node whose state has applied everything up to `applied`.
     ///
     /// The state may be ahead of the log: a snapshot was installed, or others committed an entry before this
-    /// log synced it. The log then restarts from the state's version.
+    /// log synced it. The log then restarts from the state's index.
     pub(crate) fn recover(&mut self, applied: EntryId) -> Recovered<P> {
         assert!(self.pending.is_empty(), "a node that starts has written nothing yet");
         assert!(
-            applied.version >= self.synced.base.version,
+            applied.index >= self.synced.base.index,
             "the log is trimmed only below what the state has saved"
         );
         if !self.synced.holds(applied) {
@@ -213,13 +213,13 @@ impl<P: Payload> Disk<P> {
             self.written = self.synced.clone();
         }
         let log = &self.synced;
-        let mut epochs: Vec<(Epoch, Version)> = Vec::new();
+        let mut epochs: Vec<(Epoch, LogIndex)> = Vec::new();
         for entry in &log.entries {
             if epochs.last().is_none_or(|(epoch, _)| *epoch != entry.id.epoch) {
-                epochs.push((entry.id.epoch, entry.id.version));
+                epochs.push((entry.id.epoch, entry.id.index));
             }
         }
-        let is_unapplied = |entry: &&Arc<Entry<P>>| entry.id.version > applied.version;
+        let is_unapplied = |entry: &&Arc<Entry<P>>| entry.id.index > applied.index;
         Recovered {
             promise: log.promise,
             base: log.base,

@@ -13,7 +13,7 @@ use quorumkv_protocol::peer::{
     Append, AppendReply, Compare, KeyAnswer, PeerMessage, Propagate, PropagateReply, SnapshotPosition,
     Standing, Vote, VoteReply,
 };
-use quorumkv_protocol::{EntryId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::{EntryId, Epoch, NodeId, RequestId, Version, WriteId};
 use quorumkv_replica::{
     Damage, Degraded, Effects, Input, LogPurpose, LogRead, LogRecord, Notice, Proposal, Reply,
     StepDownReason, Task,
@@ -29,9 +29,13 @@ pub(crate) fn epoch(epoch: Epoch) -> String {
     if epoch == Epoch::ZERO { "0".to_owned() } else { format!("{}@{}", epoch.counter(), node(epoch.node())) }
 }
 
-/// An entry's id as `version of epoch`.
+fn write_id(id: WriteId) -> String {
+    format!("{} of {}", id.version, epoch(id.epoch))
+}
+
+/// An entry's id as `index of epoch`.
 pub(crate) fn id(id: EntryId) -> String {
-    if id == EntryId::ZERO { "nothing".to_owned() } else { format!("{} of {}", id.version, epoch(id.epoch)) }
+    if id == EntryId::ZERO { "nothing".to_owned() } else { format!("{} of {}", id.index, epoch(id.epoch)) }
 }
 
 fn request(request: RequestId) -> String {
@@ -131,9 +135,11 @@ fn standing(standing: &Standing) -> String {
 fn key_answer(answer: &KeyAnswer) -> String {
     match answer {
         KeyAnswer::Absent { deleted: None } => "absent".to_owned(),
-        KeyAnswer::Absent { deleted: Some(by) } => format!("deleted by {}", id(*by)),
-        KeyAnswer::Present { id: by, value: Some(value), .. } => format!("{} by {}", text(value), id(*by)),
-        KeyAnswer::Present { id: by, value: None, .. } => format!("the same by {}", id(*by)),
+        KeyAnswer::Absent { deleted: Some(by) } => format!("deleted by {}", write_id(by.id)),
+        KeyAnswer::Present { write, value: Some(value), .. } => {
+            format!("{} by {}", text(value), write_id(write.id))
+        }
+        KeyAnswer::Present { write, value: None, .. } => format!("the same by {}", write_id(write.id)),
     }
 }
 
@@ -199,7 +205,7 @@ pub(crate) fn message(message: &PeerMessage<Mutation>) -> String {
 }
 
 fn compare(compare: &Compare) -> String {
-    format!("compare {} after {} from {:?}", compare.round, compare.version, compare.begin)
+    format!("compare {} after {} from {:?}", compare.round, compare.index, compare.begin)
 }
 
 /// The sender's configuration; empty for the initial one.
@@ -274,7 +280,8 @@ fn witnesses(evidence: &Evidence) -> String {
     };
     let mut line = format!(" ({rule}; rounds {}, conflicts {}", evidence.rounds, evidence.conflicts);
     for witness in &evidence.witnesses {
-        let touched = witness.touched.map_or("untouched".to_owned(), |by| format!("touched by {}", id(by)));
+        let touched =
+            witness.touched.map_or("untouched".to_owned(), |by| format!("touched by {}", write_id(by)));
         let decided = if witness.decided { " decided" } else { "" };
         let _ = write!(line, "; {}{decided}: log to {}, {touched}", node(witness.node), id(witness.last));
     }
@@ -319,7 +326,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::NotAVoter => "has no vote, so it does not contend".to_owned(),
         Notice::Promises { epoch: of, granted, voters, behind } => {
             let behind =
-                behind.map_or(String::new(), |(best, by)| format!(", {by} versions behind {}", node(best)));
+                behind.map_or(String::new(), |(best, by)| format!(", {by} entries behind {}", node(best)));
             format!("has {granted} of {voters} promises for {}{behind}", epoch(*of))
         }
         Notice::Established { epoch: of, opening } => format!("leads {} from {opening} on", epoch(*of)),
@@ -341,13 +348,13 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::Damaged(Damage::Unreadable) => "cannot read its state".to_owned(),
         Notice::Damaged(Damage::Differs) => "has another state than the others".to_owned(),
         Notice::Repaired { snapshot } => format!("was repaired with {}", id(*snapshot)),
-        Notice::Differs { node: other, version } => {
-            format!("the state of {} differs after {version}", node(*other))
+        Notice::Differs { node: other, index } => {
+            format!("the state of {} differs after {index}", node(*other))
         }
-        Notice::Undecided { groups, version } => {
+        Notice::Undecided { groups, index } => {
             let group = |nodes: &Vec<NodeId>| nodes.iter().copied().map(node).collect::<Vec<_>>().join(" ");
             let groups: Vec<String> = groups.iter().map(group).collect();
-            format!("the states of {} differ after {version}", groups.join(" and "))
+            format!("the states of {} differ after {index}", groups.join(" and "))
         }
         Notice::Degraded(Degraded::NoQuorum { heard, needed }) => {
             format!("is degraded: reaches {heard} of {needed}")
@@ -367,7 +374,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::ConfigurationCommitted { id: by } => format!("the members of {} are committed", id(*by)),
         Notice::Removed { since } => format!("was removed by {}", id(*since)),
         Notice::Corruption { differing: (one, other), entry: at } => {
-            format!("{} and {} differ at {}", node(*one), node(*other), id(*at))
+            format!("{} and {} differ at {}", node(*one), node(*other), write_id(*at))
         }
         Notice::Depose { epoch: of } => format!("impeaches the leader of {}", epoch(*of)),
         Notice::ProtocolViolation { node: other, what } => format!("{} is absurd: {what}", node(*other)),
@@ -390,7 +397,7 @@ fn refusal(refusal: &Refusal) -> String {
             format!("of the voters that would be left {live} can be reached, and {needed} are needed")
         }
         Refusal::NotCaughtUp { node, behind } => {
-            format!("node {node} has not caught up: it is {behind} versions behind")
+            format!("node {node} has not caught up: it is {behind} entries behind")
         }
         Refusal::AddressTaken { by } => format!("member {by} has that address"),
         Refusal::Unsound => {
@@ -412,7 +419,7 @@ pub(crate) fn input(input: &Input) -> String {
         Input::PeerHeard(peer) => format!("a part of a long message comes from {}", node(*peer)),
         Input::PeerRefused(peer) => format!("is refused by {}", node(*peer)),
         Input::Persisted(batch) => format!("batch {} is durable", batch.0),
-        Input::Applied(version) => format!("applied {version}"),
+        Input::Applied(index) => format!("applied {index}"),
         Input::Trimmed(base) => format!("trimmed to {}", id(*base)),
         Input::Elected { counter } => format!("lead with counter {counter}"),
         Input::StepDown => "stand down".to_owned(),

@@ -16,7 +16,7 @@ use quorumkv_protocol::mutation::{Control, Effect, Entry, KeyMeta};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::watch::Event;
-use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, frame};
+use quorumkv_protocol::{EntryId, LeaseId, RequestId, Version, WriteId, frame};
 use quorumkv_replica::requests::{RequestStatus, Requests, Row};
 use quorumkv_replica::{DigestTask, Input, Record, Unreadable};
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     pub(crate) applied: EntryId,
+    pub(crate) version: Version,
     pub(crate) keys: BTreeMap<Bytes, Record>,
     pub(crate) configuration: Configuration,
     pub(crate) settings: ClusterSettings,
@@ -63,7 +64,7 @@ pub(crate) const EVENT_BYTES: u64 = 40;
 /// A part of a snapshot.
 #[derive(Clone, Serialize, Deserialize)]
 enum Item {
-    Key { key: Bytes, id: EntryId, value: Bytes, meta: KeyMeta },
+    Key { key: Bytes, id: WriteId, value: Bytes, meta: KeyMeta },
     Result(Row),
     Horizon(Version),
     Configuration(Configuration),
@@ -71,6 +72,7 @@ enum Item {
     Lease(Lease),
     History(VecDeque<Event>),
     Access(access::Row),
+    Version(Version),
 }
 
 /// A snapshot, retained while it is served.
@@ -87,7 +89,7 @@ pub(crate) struct Staged {
 
 impl PartialEq for Store {
     fn eq(&self, other: &Self) -> bool {
-        let content = |store: &Self| (store.applied, store.capacity);
+        let content = |store: &Self| (store.applied, store.version, store.capacity);
         content(self) == content(other)
             && self.keys == other.keys
             && self.configuration == other.configuration
@@ -105,6 +107,7 @@ impl Store {
         let requests = Requests::with_capacity(capacity);
         Self {
             applied: EntryId::ZERO,
+            version: Version::FIRST,
             keys: BTreeMap::new(),
             configuration,
             settings: ClusterSettings::default(),
@@ -120,17 +123,17 @@ impl Store {
     }
 
     pub(crate) fn apply(&mut self, entry: &Entry) {
-        assert_eq!(entry.id.version, self.applied.version.next(), "entries are applied without gaps");
-        self.applied = entry.id;
+        assert_eq!(entry.id.index, self.applied.index.next(), "entries are applied without gaps");
+        (self.applied, self.version) = (entry.id, entry.version_after(self.version, &self.settings));
         for effect in entry.key_effects() {
             self.unreadable.remove(effect.key());
             if self.settings.history.is_some() {
                 let previous = self.keys.get(effect.key()).map(|record| item(effect.key(), record).into());
-                self.history.push_back(Event { previous, ..effect.event(entry.id.version) });
+                self.history.push_back(Event { previous, ..effect.event(self.version) });
             }
             match effect {
                 Effect::Put { key, value, meta } => {
-                    self.put(key, Record::new(entry.id, value.clone()).with_meta(*meta));
+                    self.put(key, Record::new(entry.write_id(), value.clone()).with_meta(*meta));
                 }
                 Effect::Delete { key } => {
                     let gone = self.keys.remove(key);
@@ -150,7 +153,7 @@ impl Store {
         if let Some(configuration) = entry.configuration() {
             self.configuration = configuration.clone();
         }
-        self.requests.apply(entry);
+        self.requests.apply(entry, self.version);
     }
 
     fn put(&mut self, key: &Bytes, record: Record) {
@@ -161,8 +164,13 @@ impl Store {
 
     /// The keys at a version, if that is the applied one or in the history.
     pub(crate) fn at(&self, version: Version) -> Option<View<'_>> {
-        let oldest = self.settings.history.map_or(self.applied.version, |_| self.settings.compacted);
-        (oldest..=self.applied.version).contains(&version).then_some(View { store: self, version })
+        let oldest =
+            self.settings.history.map_or(self.version, |_| self.settings.compacted.min(self.version));
+        (oldest..=self.version).contains(&version).then_some(View { store: self, version })
+    }
+
+    pub(crate) const fn horizon(&self) -> Version {
+        self.requests.horizon()
     }
 
     /// The checksum of the contents.
@@ -191,10 +199,9 @@ impl Store {
         Some((Digest(hash.into()), chunk.next))
     }
 
-    /// The requested digest, if the state is at the requested version.
+    /// The requested digest, if the state is at the requested index.
     pub(crate) fn digested(&self, asked: &mut Option<DigestTask>) -> Option<Input> {
-        let DigestTask { epoch, compare } =
-            asked.take_if(|task| task.compare.version == self.applied.version)?;
+        let DigestTask { epoch, compare } = asked.take_if(|task| task.compare.index == self.applied.index)?;
         Some(match self.digest(&compare.begin, compare.bytes) {
             Some((digest, next)) => Input::Digested { epoch, round: compare.round, digest, next },
             None => Input::StateDamaged,
@@ -224,16 +231,20 @@ impl Store {
             items.extend(self.leases.values().copied().map(Item::Lease));
             items.extend(self.access.rows().cloned().map(Item::Access));
         }
+        if self.version != self.applied.index.as_version() {
+            items.push(Item::Version(self.version));
+        }
         Some(Snapshot { id: self.applied, items })
     }
 
     /// The state that a complete snapshot describes.
     pub(crate) fn restored(&self, staged: &Staged) -> Self {
         let mut store = Self::new(Configuration::UNKNOWN, self.capacity);
-        store.applied = staged.snapshot;
+        (store.applied, store.version) = (staged.snapshot, staged.snapshot.index.as_version());
         for item in staged.items.iter().cloned() {
             match item {
                 Item::Key { key, id, value, meta } => store.put(&key, Record::new(id, value).with_meta(meta)),
+                Item::Version(version) => store.version = version,
                 Item::Settings(settings) => store.settings = settings,
                 Item::Lease(lease) => _ = store.leases.insert(lease.id, lease),
                 Item::Access(row) => Arc::make_mut(&mut store.access).apply(&RowChange::Put(row)),
@@ -320,6 +331,14 @@ impl StateView for Shared {
         self.0.borrow().requests.lookup(request, since)
     }
 
+    fn horizon(&self) -> Version {
+        self.0.borrow().horizon()
+    }
+
+    fn version(&self) -> Version {
+        self.0.borrow().version
+    }
+
     fn settings(&self) -> ClusterSettings {
         self.0.borrow().settings
     }
@@ -372,7 +391,7 @@ impl KeyView for Shared {
         visit: Visitor,
     ) -> Result<(), Unreadable> {
         let store = self.0.borrow();
-        View { store: &store, version: store.applied.version }.scan(span, order, projection, visit)
+        View { store: &store, version: store.version }.scan(span, order, projection, visit)
     }
 }
 

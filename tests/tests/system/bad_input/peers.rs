@@ -16,7 +16,7 @@ use quorumkv_protocol::peer::{
     Append, Heartbeat, KeyProbe, PeerEnvelope, PeerMessage, Propagate, PropagateReply, ReadSample,
     SnapshotPosition, Vote,
 };
-use quorumkv_protocol::{ClientId, EntryId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, Epoch, LogIndex, NodeId, RequestId};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 
 use crate::bad_input::healthy_client::Bystander;
@@ -28,7 +28,7 @@ const ALIVE: u64 = 1 << 40;
 /// The maximum correlation id.
 const HIGHEST: u64 = (1 << 48) - 1;
 
-const LAST: Version = Version::new(u64::MAX);
+const LAST: LogIndex = LogIndex::new(u64::MAX);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_of_an_impostor_are_answered_independently() -> Result<()> {
@@ -112,8 +112,8 @@ fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static s
     let huge = Epoch::new(u64::MAX, me);
     let later = Epoch::new(epoch.counter() + 1, follower);
     let next = leader.last.get() + 1_000_000;
-    let at = |version: u64| EntryId::new(epoch, Version::new(version));
-    let committed = EntryId::new(epoch, leader.committed);
+    let at = |version: u64| EntryId::new(epoch, LogIndex::new(version));
+    let committed = EntryId::new(epoch, leader.committed.lowest_index());
     let heartbeat =
         |epoch| PeerMessage::Heartbeat(Heartbeat { epoch, committed: LAST, last: LAST, compare: None });
     vec![
@@ -137,11 +137,11 @@ fn invalid_from_leader(leader: &NodeStatus, follower: NodeId) -> Vec<(&'static s
         ),
         (
             "an entry of a later epoch",
-            append(epoch, at(next), vec![entry(EntryId::new(huge, Version::new(next + 1)), b"k")]),
+            append(epoch, at(next), vec![entry(EntryId::new(huge, LogIndex::new(next + 1)), b"k")]),
         ),
         (
             "an entry of an earlier epoch",
-            append(epoch, at(next), vec![entry(EntryId::new(Epoch::ZERO, Version::new(next + 1)), b"k")]),
+            append(epoch, at(next), vec![entry(EntryId::new(Epoch::ZERO, LogIndex::new(next + 1)), b"k")]),
         ),
         (
             "an entry without a key",
@@ -183,7 +183,7 @@ fn lead(epoch: Epoch) -> PeerMessage<Mutation> {
 
 fn append(epoch: Epoch, previous: EntryId, entries: Vec<Entry<Mutation>>) -> PeerMessage<Mutation> {
     let entries = entries.into_iter().map(Arc::new).collect();
-    PeerMessage::Vote(Vote::Write(Append { epoch, previous, entries, committed: Version::ZERO }))
+    PeerMessage::Vote(Vote::Write(Append { epoch, previous, entries, committed: LogIndex::ZERO }))
 }
 
 fn entry(id: EntryId, key: &[u8]) -> Entry<Mutation> {

@@ -7,7 +7,7 @@ use quorumkv_protocol::hello::Role;
 use quorumkv_protocol::mutation::Mutation;
 use quorumkv_protocol::peer::{Heartbeat, HeartbeatReply, PeerEnvelope, PeerMessage, ReadSample, Vote};
 use quorumkv_protocol::{
-    EntryId, Epoch, ErrorCode, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope, Version,
+    EntryId, Epoch, ErrorCode, LogIndex, NodeId, Request, RequestEnvelope, Response, ResponseEnvelope,
 };
 use quorumkv_tests::cluster::Cluster;
 
@@ -66,7 +66,7 @@ fn malformed_requests() -> Vec<(&'static str, Vec<u8>)> {
 
 fn heartbeat() -> PeerEnvelope<Mutation> {
     let heartbeat =
-        Heartbeat { epoch: epoch(), committed: Version::new(3), last: Version::new(3), compare: None };
+        Heartbeat { epoch: epoch(), committed: LogIndex::new(3), last: LogIndex::new(3), compare: None };
     PeerEnvelope { correlation: 1, body: PeerMessage::Heartbeat(heartbeat) }
 }
 
@@ -129,7 +129,7 @@ async fn as_a_peer(cluster: &Cluster) -> Result<()> {
         epoch: here.epoch,
         promise: here.epoch,
         durable: EntryId::ZERO,
-        applied: Version::ZERO,
+        applied: LogIndex::ZERO,
         restoring: false,
         disk_full: false,
         damaged: false,

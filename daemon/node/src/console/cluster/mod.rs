@@ -95,7 +95,7 @@ fn card(client: &ConsoleClient, cluster_report: &ClusterReport, number: usize, f
             }
             dl.facts {
                 dt { "Epoch" } dd { (known(|status| grouped(status.epoch.counter()))) }
-                dt { "Lag" } dd { (known(|status| counted(status.lag, "version"))) }
+                dt { "Lag" } dd { (known(|status| counted(status.lag, "log position"))) }
                 dt { "Election" } dd { @match place {
                     None => "–",
                     Some(None) => "not enrolled",

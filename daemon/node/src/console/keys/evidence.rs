@@ -94,7 +94,7 @@ fn fan(voters: &[Voter<'_>], is_answer: bool) -> Markup {
 }
 
 fn card(address: &str, witness: Option<&Witness>) -> Markup {
-    let entry = |id: EntryId| html! { (grouped(id.version)) " " small { "epoch " (id.epoch.counter()) } };
+    let entry = |id: EntryId| html! { (grouped(id.index)) " " small { "epoch " (id.epoch.counter()) } };
     html! {
         li.leads[witness.is_some_and(|witness| witness.decided)].away[witness.is_none()] {
             div.bar {
@@ -108,7 +108,7 @@ fn card(address: &str, witness: Option<&Witness>) -> Markup {
             @if let Some(witness) = witness {
                 dl.facts {
                     dt { "Key last touched at" }
-                    dd { @if let Some(touched) = witness.touched { (entry(touched)) } @else { "no known entry" } }
+                    dd { @if let Some(touched) = witness.touched { "version " (grouped(touched.version)) " " small { "epoch " (touched.epoch.counter()) } } @else { "no known entry" } }
                     dt { "Log ends at" } dd { (entry(witness.last)) }
                     dt { "Committed up to" } dd { (grouped(witness.committed)) }
                     dt { "Promised epoch" } dd { (witness.promise.counter()) }

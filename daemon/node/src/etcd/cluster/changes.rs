@@ -6,7 +6,7 @@ use quorumkv_etcd::status::{Code, Status};
 use quorumkv_etcd::store::MemberChange;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::membership::{Change, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal};
-use quorumkv_protocol::{Certainty, NodeId, Response, Version};
+use quorumkv_protocol::{Certainty, NodeId, Response};
 use tokio::time::{timeout, timeout_at};
 
 use super::{NodeCluster, is_listed_as_learner};
@@ -39,17 +39,15 @@ impl NodeCluster {
             node.stopping.cancelled().await;
             change == Change::Remove(node.id) && !topology.configurations().is_settled(node.id)
         };
-        let version = tokio::select! {
+        tokio::select! {
             biased;
             true = has_left => return Ok(id.get()),
             committed = self.commit(&change, &actor, deadline) => committed?,
-        };
+        }
         // The response lists this node's members. The change is committed even if they do not show it in time.
-        let mut retries = Retries::until(deadline);
-        while topology.configurations().latest.id.version < version
-            && change != Change::Remove(node.id)
-            && retries.pause().await
-        {}
+        if change != Change::Remove(node.id) {
+            let _ = self.store.quorum().catch_up(deadline).await;
+        }
         Ok(id.get())
     }
 
@@ -75,22 +73,22 @@ impl NodeCluster {
         }
     }
 
-    /// Repeats one request until it is decided. Returns the version of its entry; zero if it needs none.
-    async fn commit(&self, change: &Change, actor: &Actor, deadline: Instant) -> Result<Version, Status> {
+    /// Repeats one request until it is decided.
+    async fn commit(&self, change: &Change, actor: &Actor, deadline: Instant) -> Result<(), Status> {
         let request = change_request(change.clone(), self.node.freshness.committed());
         let (mut retries, mut is_uncertain) = (Retries::until(deadline), false);
         loop {
             let operation = LeaderOperation::Change { request: request.clone(), dry_run: false };
             let (status, is_retriable) =
                 match self.store.leader().send(operation, actor.clone(), deadline).await {
-                    Ok(Response::Written(written)) => return Ok(written.version),
+                    Ok(Response::Written(_)) => return Ok(()),
                     Ok(Response::Refused(refusal)) => match refusal {
                         Refusal::ChangeInFlight { .. } | Refusal::EpochNotCommitted => {
                             (Status::TIMED_OUT, true)
                         }
                         // The member has this address already.
                         Refusal::AlreadyMember(_) if matches!(change, Change::Replace { .. }) => {
-                            return Ok(Version::ZERO);
+                            return Ok(());
                         }
                         refusal => return Err(status_of(&refusal)),
                     },

@@ -13,7 +13,6 @@ use quorumkv_protocol::client::NodeRole;
 
 use super::exposition::Page;
 use super::{NodeCluster, is_listed_as_learner};
-use crate::etcd::view::revision_at;
 use crate::metrics::MethodCalls;
 
 /// The methods that propose an entry.
@@ -58,12 +57,13 @@ impl NodeCluster {
             .value(is_listed_as_learner(&node.topology.configurations().latest, node.id));
         page.counter("etcd_server_leader_changes_seen_total", "Epochs that this member has led or followed")
             .value(node.metrics.etcd.leader_changes());
+        let (last, committed) = node.log_indexes();
         page.gauge("etcd_server_proposals_committed_total", "The last committed entry")
-            .value(status.committed.get());
+            .value(committed.get());
         page.gauge("etcd_server_proposals_applied_total", "The last applied entry")
-            .value(status.applied.get());
+            .value(node.state().applied().index.get());
         page.gauge("etcd_server_proposals_pending", "Entries in the log that are not known to be committed")
-            .value(status.last.since(status.committed));
+            .value(last.since(committed));
     }
 
     fn add_storage(&self, page: &mut Page, state_bytes: u64) {
@@ -82,7 +82,7 @@ impl NodeCluster {
         page.gauge("etcd_disk_wal_write_bytes_total", "Bytes made durable in the log")
             .value(metrics.log_bytes());
         page.gauge("etcd_debugging_mvcc_current_revision", "The revision of the last change")
-            .value(revision_at(node, node.state().applied().version).get());
+            .value(node.state().position().last_change.get());
         page.gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision of the history")
             .value(node.state().settings().compacted.get());
         let watches = &metrics.watches;

@@ -3,7 +3,7 @@ mod fuzz;
 mod simulation;
 
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId};
 
 pub(super) const CLUSTER: ClusterId = ClusterId::new(1);
 
@@ -15,7 +15,7 @@ fn address(node: u64) -> String {
 pub(super) fn configuration(version: u64, voters: &[u64]) -> Configuration {
     let voters = voters.iter().map(|&node| Member { node: NodeId::new(node), address: address(node) });
     Configuration {
-        id: EntryId::new(Epoch::ZERO, Version::new(version)),
+        id: EntryId::new(Epoch::ZERO, LogIndex::new(version)),
         ..Configuration::first(voters.collect())
     }
 }

@@ -1,11 +1,12 @@
 //! Answers the requests about the node itself: status, security, stop and drain.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use quorumkv_protocol::access::{SecurityMode, SecurityStatus};
-use quorumkv_protocol::{ErrorCode, Response};
+use quorumkv_protocol::{ErrorCode, Response, Version};
 use quorumkv_secure::Mode;
 use quorumkv_server::logging;
+use tokio::time::timeout_at;
 
 use super::ClientConnection;
 use crate::serve::operation::NodeOperation;
@@ -14,12 +15,18 @@ use crate::shared::{Event, ReplyTo};
 
 const REMOTE_STOP_REFUSED: &str = "this node is stopped and drained only from its own machine, unless it was started with --allow-remote-kill";
 
+/// How long a report of the security waits for a quorum. A node without one reports the rest all the same.
+const ENFORCEMENT_TIMEOUT: Duration = Duration::from_millis(500);
+
 impl ClientConnection {
     /// Answers a request about this node.
     pub(super) async fn control(&self, operation: NodeOperation, reply: ReplyTo, events: &mut Vec<Event>) {
         match operation {
             NodeOperation::Status => reply.send(Response::Status(Box::new(self.clients.node.status()))),
-            NodeOperation::Security => reply.send(Response::Security(self.security_status())),
+            NodeOperation::Security => {
+                self.send_events(events).await;
+                reply.send(Response::Security(self.security_status(self.enforced_version().await)));
+            }
             NodeOperation::Whoami => self.whoami(reply, events).await,
             NodeOperation::Stop { at_once } => {
                 self.stop(at_once, reply.audited(Audit::Change("stop".to_owned())));
@@ -45,7 +52,16 @@ impl ClientConnection {
         }
     }
 
-    fn security_status(&self) -> SecurityStatus {
+    /// Changes of users and roles have no version of their own, so only a barrier shows that this node has those of
+    /// the present one.
+    async fn enforced_version(&self) -> Version {
+        let (node, deadline) = (&self.clients.node, Instant::now() + ENFORCEMENT_TIMEOUT);
+        let barrier = timeout_at(deadline.into(), node.freshness.barrier(deadline));
+        let is_fresh = node.availability.has_joined() && matches!(barrier.await, Ok(Ok(())));
+        if is_fresh { node.state().version() } else { node.state().version().previous() }
+    }
+
+    fn security_status(&self, enforced: Version) -> SecurityStatus {
         let node = &self.clients.node;
         let mode = |mode| match mode {
             Mode::Off => SecurityMode::Off,
@@ -61,7 +77,7 @@ impl ClientConnection {
             plain_connections: statistics.plain_connections,
             anonymous_connections: statistics.anonymous_connections,
             certificate_expiry: expiry.map(|since_epoch| since_epoch.as_secs()),
-            enforced: node.state().applied().version,
+            enforced,
             has_users: access.users().next().is_some() || access.roles().next().is_some(),
         }
     }

@@ -67,7 +67,7 @@ impl CommitTimes {
 fn sample(node: &Node) -> Sample {
     let (age, before_ms) = (node.freshness.age(), unix_ms());
     let confirmed_ms = age.millis(Clocks::read()).map(|age| before_ms.saturating_sub(age));
-    let applied = node.state().applied().version;
+    let applied = node.state().version();
     Sample { confirmed_ms, applied, time_ms: unix_ms() + 1 }
 }
 

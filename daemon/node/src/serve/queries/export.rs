@@ -106,8 +106,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let state = State::open(folder.path(), Options::default()).unwrap();
         let apply = |effects, controls| {
-            let id = EntryId::new(Epoch::ZERO, state.applied().version.next());
-            let body = Body::Write(Mutation { completion: None, effects, controls });
+            let id = EntryId::new(Epoch::ZERO, state.applied().index.next());
+            let body = Body::Write(Mutation { effects, controls, ..Mutation::default() });
             state.apply(&[Entry { id, body: body.into() }]).unwrap();
         };
         // All leases and keys of the first pages are ending.

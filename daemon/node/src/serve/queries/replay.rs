@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use kvd_machine::replay_gets;
+use kvd_machine::{replay_gets, version_seen};
 use kvd_state::View;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Response;
@@ -53,8 +53,8 @@ impl Replay {
         tasks.spawn(async move {
             let applied = node.freshness.await_applied(result.version, self.deadline).await.ok();
             // The view keeps the replaced rows from being removed while the read waits for a thread.
-            let Some(before) = applied.and_then(|()| node.state().reader().before(result.version).ok())
-            else {
+            let seen = version_seen(&self.transaction, result.path, result.deleted, result.version);
+            let Some(before) = applied.and_then(|()| node.state().reader().before(seen.next()).ok()) else {
                 return lose_reads(&node, result, reply);
             };
             if self.is_short(result.path) && node.state().fits_cache() {

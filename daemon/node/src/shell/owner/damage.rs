@@ -64,13 +64,13 @@ impl Owner {
                 }
             }
             Notice::Repaired { .. } => self.repaired(),
-            Notice::Undecided { groups, version } => {
+            Notice::Undecided { groups, index } => {
                 let name = |node| self.node.topology.address_of(node).unwrap_or_else(|| node.to_string());
                 let group =
                     |nodes: &Vec<_>| nodes.iter().map(|&node| name(node)).collect::<Vec<_>>().join(", ");
                 let groups: Vec<String> = groups.iter().map(group).collect();
                 let what = format!(
-                    "the states of {} differ after version {version}, and no majority agrees",
+                    "the states of {} differ after index {index}, and no majority agrees",
                     groups.join(" and ")
                 );
                 self.node.health.set_undecided(what);

@@ -6,7 +6,7 @@ use quorumkv_links::PeerEvent;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Failure, NodeRole};
 use quorumkv_protocol::command::Command;
-use quorumkv_protocol::{ErrorCode, NodeId, Response, Version};
+use quorumkv_protocol::{ErrorCode, LogIndex, NodeId, Response};
 use quorumkv_replica::{Input, Proposal, Reply, Token};
 use slotmap::{DefaultKey, Key};
 
@@ -207,7 +207,7 @@ impl Owner {
 
     /// The progress of the slowest live follower. Without the entries after it, that follower would need a
     /// snapshot, and sending one takes longer than clients take to write as much again.
-    fn slowest_follower(&self) -> Option<Version> {
+    fn slowest_follower(&self) -> Option<LogIndex> {
         let replicas =
             self.replica.progress().into_iter().filter(|it| !self.replica.is_peer_stalled(it.node));
         replicas.filter(|replica| replica.live && !replica.restoring).map(|replica| replica.matched).min()

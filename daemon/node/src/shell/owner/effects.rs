@@ -7,7 +7,7 @@ use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::peer::SnapshotPosition;
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 use quorumkv_replica::{Effects, Input, LogRead, Notice, Status, Task};
 
 use super::Owner;
@@ -27,8 +27,8 @@ impl Owner {
             if let Some(what) = self.damage.broken.take().filter(|_| !status.damaged) {
                 die(&format!("entries cannot be applied, and no other node could repair the state: {what}"));
             }
-            if let Some(version) = applied {
-                self.step_replica(Input::Applied(version));
+            if let Some(index) = applied {
+                self.step_replica(Input::Applied(index));
             } else if actions.is_empty() {
                 self.prefetcher.end_turn();
                 self.prefetcher.load_leases(self.replica.machine().due_leases());
@@ -40,8 +40,12 @@ impl Owner {
         }
     }
 
-    /// Returns the version up to which entries were applied, and the actions of the election.
-    fn execute_batch(&mut self, effects: Effects, status: &Status) -> (Option<Version>, Vec<ElectionAction>) {
+    /// Returns the index up to which entries were applied, and the actions of the election.
+    fn execute_batch(
+        &mut self,
+        effects: Effects,
+        status: &Status,
+    ) -> (Option<LogIndex>, Vec<ElectionAction>) {
         self.node.routes.send_all(effects.sends);
         if effects.persist.is_some() {
             self.log.submit(&effects.log, effects.persist, effects.when_durable);

@@ -23,7 +23,7 @@ impl Owner {
         if let Some(node) = learners.find(is_due) {
             self.on_event(Event::Change(change_request(
                 Change::Promote(node),
-                self.replica.status().committed,
+                self.replica.status().committed_version,
             )));
         }
     }

@@ -73,11 +73,11 @@ impl Owner {
             }
             Notice::Damaged(damage) => tracing::error!("{}", damage::describe(*damage)),
             Notice::Repaired { snapshot } => tracing::info!(%snapshot, "the damaged state was replaced"),
-            Notice::Differs { node, version } => {
-                tracing::error!(replica = name(*node), %version, "a replica's state differs from that of a majority");
+            Notice::Differs { node, index } => {
+                tracing::error!(replica = name(*node), %index, "a replica's state differs from that of a majority");
             }
-            Notice::Undecided { version, .. } => {
-                tracing::error!(%version, "the replicas' states differ, and no majority agrees");
+            Notice::Undecided { index, .. } => {
+                tracing::error!(%index, "the replicas' states differ, and no majority agrees");
             }
             Notice::Degraded(_) | Notice::Removed { .. } => {}
             Notice::Depose { epoch } => tracing::debug!(%epoch, "a majority cannot reach the leader"),

@@ -41,7 +41,7 @@ impl Owner {
             promotions.chain(pod.name().removals(members, self.node.id, replicas)).collect();
         // The replica makes the first change that is due and leaves a live quorum, and refuses the others.
         for change in changes {
-            self.on_event(Event::Change(change_request(change, status.committed)));
+            self.on_event(Event::Change(change_request(change, status.committed_version)));
         }
     }
 }

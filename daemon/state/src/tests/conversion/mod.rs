@@ -39,7 +39,7 @@ impl Release {
 
     fn apply_until(&self, last: u64) {
         let mut entries = golden_log(last);
-        entries.retain(|entry| entry.id.version > self.reference.applied().version);
+        entries.retain(|entry| entry.id.index > self.reference.applied().index);
         self.reference.apply(&entries).expect("apply");
         let mut rows = self.rows.borrow_mut();
         rows.retain(|(keyspace, _), _| matches!(Keyspace(*keyspace), PAST | CHANGES));

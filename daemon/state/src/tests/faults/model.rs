@@ -77,7 +77,7 @@ impl Model {
 
     /// Applies the entries that a state lacks up to a version, in memory.
     pub(super) fn replay(&self, state: &State, upto: Version) {
-        state.gather(&self.log[index(state.applied().version)..index(upto)]);
+        state.gather(&self.log[index(state.applied().index.as_version())..index(upto)]);
     }
 
     /// The number of values of at least this length that the last state needs. Its history must be on.
@@ -89,8 +89,10 @@ impl Model {
 
     /// Checks the keys and leases of a view, its changes, and its oldest version.
     pub(super) fn check(&self, view: &View) -> Result<(), ReadError> {
-        let now = self.at(view.version());
-        assert_eq!((view.applied(), view.settings()), (id_at(view.version().get()), now.settings));
+        let applied = view.applied().index.as_version();
+        let now = self.at(applied);
+        assert_eq!((view.applied(), view.settings()), (id_at(applied.get()), now.settings));
+        assert_eq!(view.version(), applied.max(Version::FIRST));
         self.check_keys(view, Projection::Values)?;
         assert_eq!(view.leases(None, usize::MAX)?, Vec::from_iter(now.leases.values().copied()));
         for &lease in now.leases.keys() {
@@ -129,7 +131,7 @@ impl Model {
 
     /// Reads the latest changed keys through the cache of rows.
     pub(super) fn check_gets(&self, state: &State) -> Result<(), ReadError> {
-        let applied = state.applied().version;
+        let applied = state.applied().index.as_version();
         for (_, key) in self.changes(Version::new(applied.get().saturating_sub(2)), applied) {
             assert_eq!(state.item(&key, Projection::Values)?.0.as_ref(), self.at(applied).keys.get(&key));
         }
@@ -140,7 +142,7 @@ impl Model {
         let mut changes = Vec::new();
         for entry in &self.log[index(after)..index(upto)] {
             for effect in entry.key_effects() {
-                changes.push((entry.id.version, effect.key().clone()));
+                changes.push((entry.write_id().version, effect.key().clone()));
             }
         }
         changes

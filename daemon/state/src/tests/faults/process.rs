@@ -69,12 +69,12 @@ impl<'a> Process<'a> {
             Action::Write(_) | Action::Enqueue(..) | Action::Dequeue(..) => {}
             Action::Grant | Action::Revoke | Action::History(_) | Action::Compact => {}
             Action::Seal => assert!(state.seal()),
-            Action::Flush => assert!(state.shared.move_upto(end)? || self.disk.failures() > 0),
+            Action::Flush => assert!(state.shared.move_upto(end.lowest_index())? || self.disk.failures() > 0),
             Action::Expire => state.store().expire_before(state.store().stored_mark())?,
             Action::Maintain => self.maintain(false)?,
             Action::BeginMerge => self.maintain(true)?,
-            Action::Checkpoint => self.disk.promise(state.persist_stored()?.version.get()),
-            Action::Persist => self.disk.promise(state.persist()?.version.get()),
+            Action::Checkpoint => self.disk.promise(state.persist_stored()?.index.get()),
+            Action::Persist => self.disk.promise(state.persist()?.index.get()),
             Action::Read => model.check_gets(state).and_then(|()| model.check(&state.reader()))?,
             Action::Scan => model.check_keys(&state.reader(), Projection::Keys)?,
             Action::Hold => self.held = Some(state.reader()),
@@ -131,7 +131,7 @@ impl<'a> Process<'a> {
     /// Persists the state, and checks its digest, its values and its files.
     pub(super) fn check_stored(&mut self) {
         self.held = None;
-        self.disk.promise(self.state.persist().expect("persist").version.get());
+        self.disk.promise(self.state.persist().expect("persist").index.get());
         let view = self.state.view().expect("view");
         let (digest, _) = view.digest(&[], usize::MAX).expect("digest");
         assert_eq!(digest, self.workload.peer[&view.version()].0, "the digest at {}", view.version());

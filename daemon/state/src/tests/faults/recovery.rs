@@ -68,7 +68,7 @@ impl<'a> Recovery<'a> {
         let (persisted, disk) = (image.persisted, Disk::recording(image));
         let mut process = Process::start(self.workload, &disk).expect("restart");
         // A node may now drop its log up to here.
-        let version = process.state.persist().expect("persist").version.get();
+        let version = process.state.persist().expect("persist").index.get();
         assert!(version >= persisted, "{persisted} was persisted, but the state is at {version}");
         disk.promise(version);
         let trace = disk.take_trace();

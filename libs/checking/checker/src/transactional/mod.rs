@@ -1,6 +1,6 @@
 //! Histories of transactions over several keys, with watches, leases and a lock.
 //!
-//! Every response names a version of one log, so no order has to be searched for. [`check()`] sorts the requests
+//! Every response names a version of the cluster, so no order has to be searched for. [`check()`] sorts the requests
 //! by version, replays them on a model of the store, and compares every response and every event with the
 //! model. It then checks that the order of versions agrees with real time, which makes the history strictly
 //! serializable. The cost is O(n log n) in the size of the history.

@@ -16,7 +16,7 @@ pub(super) enum Occurrence<'a> {
     Write { request: &'a Request, held: bool },
     /// A lease ended without a response that says so, and a watch has reported that.
     Expiry { lease: u64, seen: Evidence<'a> },
-    /// The state after the version was read.
+    /// The state after the version was read, or a request has changed no key.
     Read { request: &'a Request, held: bool },
 }
 
@@ -38,12 +38,11 @@ pub(super) fn by_version(history: &History) -> Result<Vec<Position<'_>>, Box<Ano
     let mut of_leases = Vec::new();
     for request in &history.requests {
         match (&request.call, &request.reply) {
-            (Call::Read { .. }, &Reply::Done { version, held, .. }) => {
+            (Call::Read { .. }, &Reply::Done { version, held, .. })
+            | (Call::FencedWrite { .. }, &Reply::Done { version, held: held @ false, .. }) => {
                 reads.push(Position { version, occurrence: Occurrence::Read { request, held } });
             }
-            (Call::Grant { .. } | Call::Revoke { .. }, &Reply::Done { version, .. })
-                if history.has_revisions =>
-            {
+            (Call::Grant { .. } | Call::Revoke { .. }, &Reply::Done { version, .. }) => {
                 of_leases.push((version, request));
             }
             (_, &Reply::Done { version, held, .. }) => occupy(&mut entries, version, request, held)?,

@@ -13,9 +13,6 @@ pub struct History {
     pub healthy: Vec<Period>,
     /// Whether the cluster kept history throughout, so that keys have a creation and a count.
     pub has_history: bool,
-    /// Whether responses name the last change of a key, as etcd's do, so that a grant has no version of its own.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_revisions: bool,
 }
 
 /// An interval of time.

@@ -118,7 +118,7 @@ fn a_request_takes_effect_once_and_a_refused_one_never() {
     });
     is_caught(Guarantee::ExactlyOnce, |history| {
         let taken = last(history, is_write)?.reply.clone();
-        last(history, |request| matches!(request.call, Call::Grant { .. }))?.reply = taken;
+        last(history, |request| is_write(request) && request.reply != taken)?.reply = taken.clone();
         Some(())
     });
 }

@@ -65,7 +65,7 @@ impl Service {
     async fn admit_origin(&self, call: &Call, origin: &Origin) -> Result<(), Status> {
         // The token may come from a node that is ahead of this one, and has enabled logins.
         let may_be_ahead = |token: &Presented| match token.parse() {
-            Some(token) => token.claims.version > self.store.position().version,
+            Some(token) => token.claims.version > self.store.position().index.as_version(),
             None => matches!(origin.peer.rules.tokens, TokenScheme::Jwt(_)),
         };
         if !self.has_logins() && origin.token.as_ref().is_some_and(may_be_ahead) {
@@ -129,7 +129,7 @@ impl Service {
         presented: &Presented,
         scheme: &TokenScheme,
     ) -> Result<User, Status> {
-        let reach = async |version| match version > self.store.position().version {
+        let reach = async |version| match version > self.store.position().index.as_version() {
             true => self.catch_up(call).await,
             false => Ok(()),
         };

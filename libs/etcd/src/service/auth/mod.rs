@@ -121,14 +121,15 @@ impl Service {
             // After a failure, the next login tries again.
             let _ = self.add_verifier(call, &name, hash, password).await;
         }
-        let (version, expiry) = (self.store.position().version, issued + token::LIFETIME.as_secs());
+        let (version, expiry) =
+            (self.store.position().index.as_version(), issued + token::LIFETIME.as_secs());
         let token = match &origin.peer.rules.tokens {
             TokenScheme::Jwt(keys) if self.accounts.has_jwt_everywhere() => {
                 self.sign_jwt(call, Arc::clone(keys), name, &fingerprint).await?
             }
             _ => Claims { version, expiry, user: name }.sign(&key, &fingerprint),
         };
-        Ok(AuthenticateResponse { header: Some(self.header(version)), token })
+        Ok(AuthenticateResponse { header: Some(self.present_header()), token })
     }
 
     /// A token for a user whose password has this fingerprint. The login itself may have changed the table, so the

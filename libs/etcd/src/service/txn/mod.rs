@@ -61,8 +61,10 @@ impl Service {
         let mut summary = PathSummary::default();
         summary.add(&request, &mut plan::follow(path));
         let (cost, deleted_by_each) = summary.reads(deleted);
-        let before = self.store.revision_at(version.previous());
-        let after = if summary.puts > 0 || deleted > 0 { version } else { before };
+        let is_change = summary.puts > 0 || deleted > 0;
+        let seen = if is_change { version.previous() } else { version };
+        let before = self.store.revision_at(seen);
+        let after = if is_change { version } else { before };
         let outcome = Outcome { before, after, is_logged: true, deleted_by_each };
         let with_header = |response| TxnResponse { header: Some(self.header_with(after)), ..response };
         let decider = move || {
@@ -73,7 +75,7 @@ impl Service {
             return Responder::new(outcome, None).txn(&request, &mut decider()).map(with_header);
         }
         let counts = Arc::clone(&self.counts);
-        let read = Box::pin(self.read_before(call, version, cost, move |view, memory| {
+        let read = Box::pin(self.read_before(call, seen.next(), cost, move |view, memory| {
             let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
             Responder::new(outcome, Some(source)).txn(&request, &mut decider())

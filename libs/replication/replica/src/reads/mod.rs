@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{KeyAnswer, KeyProbe, PeerMessage, ReadSample, ReadSampleReply, Standing};
-use quorumkv_protocol::{EntryId, ErrorCode, NodeId};
+use quorumkv_protocol::{EntryId, ErrorCode, NodeId, WriteId};
 
 use crate::core::Core;
 use crate::effects::{Damage, Notice, Reply, Token};
@@ -306,7 +306,7 @@ impl Reader {
         core: &mut Core<M>,
         read: &Read,
         differing: (NodeId, NodeId),
-        entry: EntryId,
+        entry: WriteId,
     ) {
         core.out.notice(Notice::Corruption { differing, entry });
         let failed =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorumkv_protocol::EntryId;
+use quorumkv_protocol::WriteId;
 use quorumkv_protocol::client::{Evidence, Rule, Versioned, Witness};
 use quorumkv_protocol::peer::KeyAnswer;
 
@@ -52,9 +52,9 @@ impl Rounds {
 }
 
 /// The entry whose value is held.
-pub(super) fn present(answer: &KeyAnswer) -> Option<EntryId> {
+pub(super) fn present(answer: &KeyAnswer) -> Option<WriteId> {
     match answer {
-        KeyAnswer::Present { id, .. } => Some(*id),
+        KeyAnswer::Present { write, .. } => Some(write.id),
         KeyAnswer::Absent { .. } => None,
     }
 }
@@ -80,11 +80,11 @@ pub(super) enum Found {
 /// holds it too or the answer would have become too long.
 pub(super) fn find_value(candidate: &Candidate, answers: &[Answer]) -> Found {
     let named = match candidate.entry {
-        Some(entry) if candidate.is_present => entry,
+        Some(entry) if candidate.is_present => entry.id,
         Some(_) | None => return Found::Value(None),
     };
     let value = answers.iter().find_map(|answer| match &answer.key {
-        KeyAnswer::Present { id, value: Some(value), .. } if *id == named => Some(value),
+        KeyAnswer::Present { write, value: Some(value), .. } if write.id == named => Some(value),
         KeyAnswer::Present { .. } | KeyAnswer::Absent { .. } => None,
     });
     value.map_or(Found::Missing, |value| {
@@ -114,7 +114,7 @@ impl Seen<'_> {
             last: answer.standing.last,
             promise: answer.standing.promise,
             committed: answer.standing.committed,
-            touched: answer.key.id(),
+            touched: answer.key.last_write().map(|write| write.id),
             decided: answer.node == self.candidate.node,
         };
         Evidence {

@@ -5,11 +5,11 @@
 //! newer answer replaces its older one.
 //!
 //! Let e be the highest accepted epoch among the answers. Within one epoch every log is a prefix of the
-//! leader's, so the answer from e with the highest last version knows the most: it decides, and the entry p
+//! leader's, so the answer from e with the highest last index knows the most: it decides, and the entry p
 //! that it names for the key is the read's *candidate*. Every write acknowledged before the read began is in
 //! its log. The read still has to make sure that p itself can never be lost:
 //!
-//! - p is *known committed* if it lies at or below the committed version of some answer from e;
+//! - p is *known committed* if it lies at or below the committed index of some answer from e;
 //! - p is *chosen* if a quorum of answers are from e, settled, with logs that reach p: that is the commit
 //!   rule, seen from outside. A settled answer is a vote, and votes are never taken back, so the answers need
 //!   not be of one moment.
@@ -19,8 +19,8 @@
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::Rule;
-use quorumkv_protocol::peer::{KeyAnswer, Standing};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::peer::{KeyAnswer, LastWrite, Standing};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, WriteId};
 
 /// One member's answer about one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,21 +41,21 @@ pub(crate) struct Candidate {
     pub(crate) epoch: Epoch,
     /// The entry that it named; `None` if the key is absent and whatever deleted it was applied, and so
     /// committed, before.
-    pub(crate) entry: Option<EntryId>,
+    pub(crate) entry: Option<LastWrite>,
     /// Whether that entry gave the key a value.
     pub(crate) is_present: bool,
 }
 
 impl Candidate {
-    /// The version that a member's log must reach to hold the entry.
-    fn version(&self) -> Version {
-        self.entry.map_or(Version::ZERO, |entry| entry.version)
+    /// The index that a member's log must reach to hold the entry.
+    fn index(&self) -> LogIndex {
+        self.entry.map_or(LogIndex::ZERO, |entry| entry.index)
     }
 
     /// The position that a log has reached if it holds the entry in the candidate's epoch, or belongs to a
     /// later one.
     pub(crate) fn position(&self) -> EntryId {
-        EntryId::new(self.epoch, self.version())
+        EntryId::new(self.epoch, self.index())
     }
 }
 
@@ -69,23 +69,23 @@ pub(crate) fn candidate(answers: &[Answer]) -> Option<Candidate> {
     Some(Candidate {
         node: decider.node,
         epoch: decider.standing.last.epoch,
-        entry: mutant!(ReadUncommittedDelete => super::read::present(&decider.key), else decider.key.id()),
+        entry: mutant!(ReadUncommittedDelete => decider.key.last_write().filter(|_| super::read::present(&decider.key).is_some()), else decider.key.last_write()),
         is_present: matches!(decider.key, KeyAnswer::Present { .. }),
     })
 }
 
 /// By which rule the candidate may be returned, if by any.
 pub(crate) fn verdict(quorum: usize, candidate: &Candidate, answers: &[Answer]) -> Option<Rule> {
-    let version = candidate.version();
+    let index = candidate.index();
     let is_from = |epoch| mutant!(ReadIgnoresEpoch => true, else epoch == candidate.epoch);
     let from_epoch = || answers.iter().filter(|answer| is_from(answer.standing.last.epoch));
     mutant!(ReadUncommitted => return Some(Rule::Chosen));
-    if from_epoch().any(|answer| version <= answer.standing.committed) {
+    if from_epoch().any(|answer| index <= answer.standing.committed) {
         return Some(Rule::KnownCommitted);
     }
     let votes = from_epoch().filter(|answer| {
         let is_settled = mutant!(ReadCountsUnsettled => true, else answer.standing.is_settled());
-        is_settled && answer.standing.last.version >= version
+        is_settled && answer.standing.last.index >= index
     });
     (votes.count() >= quorum).then_some(Rule::Chosen)
 }
@@ -100,10 +100,10 @@ pub(crate) fn is_void(ours: EntryId, theirs: EntryId, last: EntryId) -> bool {
 
 /// Two members that hold different values under one entry id, if there are any, or one whose value is not
 /// what its own checksum says: corruption.
-pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, EntryId)> {
+pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, WriteId)> {
     let values = || {
         answers.iter().filter_map(|answer| match answer.key {
-            KeyAnswer::Present { id, checksum, .. } => Some((id, checksum, answer.node)),
+            KeyAnswer::Present { write, checksum, .. } => Some((write.id, checksum, answer.node)),
             KeyAnswer::Absent { .. } => None,
         })
     };
@@ -114,10 +114,10 @@ pub(crate) fn differing(answers: &[Answer]) -> Option<(NodeId, NodeId, EntryId)>
 }
 
 /// Detects a value that no longer matches its cached checksum, which indicates memory corruption.
-fn changed(answer: &Answer) -> Option<(NodeId, EntryId)> {
+fn changed(answer: &Answer) -> Option<(NodeId, WriteId)> {
     match &answer.key {
-        KeyAnswer::Present { id, checksum, value: Some(value) } if crc32c::crc32c(value) != *checksum => {
-            Some((answer.node, *id))
+        KeyAnswer::Present { write, checksum, value: Some(value) } if crc32c::crc32c(value) != *checksum => {
+            Some((answer.node, write.id))
         }
         KeyAnswer::Present { .. } | KeyAnswer::Absent { .. } => None,
     }

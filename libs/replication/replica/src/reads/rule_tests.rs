@@ -20,24 +20,33 @@ fn epoch(counter: u64) -> Epoch {
     Epoch::new(counter, NodeId::new(counter))
 }
 
-fn id(counter: u64, version: u64) -> EntryId {
-    EntryId::new(epoch(counter), Version::new(version))
+fn id(counter: u64, index: u64) -> EntryId {
+    EntryId::new(epoch(counter), LogIndex::new(index))
+}
+
+/// The change that an entry makes. Every entry before it is one too.
+const fn write(id: EntryId) -> LastWrite {
+    LastWrite { id: WriteId::new(id.epoch, id.index.as_version()), index: id.index }
+}
+
+const fn entry(write: LastWrite) -> EntryId {
+    EntryId::new(write.id.epoch, write.index)
 }
 
 fn present(id: EntryId) -> KeyAnswer {
     let value = Bytes::from(id.to_string());
-    KeyAnswer::Present { id, checksum: crc32c::crc32c(&value), value: Some(value) }
+    KeyAnswer::Present { write: write(id), checksum: crc32c::crc32c(&value), value: Some(value) }
 }
 
 const fn deleted(id: EntryId) -> KeyAnswer {
-    KeyAnswer::Absent { deleted: Some(id) }
+    KeyAnswer::Absent { deleted: Some(write(id)) }
 }
 
 const NEVER_WRITTEN: KeyAnswer = KeyAnswer::Absent { deleted: None };
 
 /// The answer of a settled replica that knows no commit.
 fn settled(node: NodeId, last: EntryId, key: KeyAnswer) -> Answer {
-    let standing = Standing { last, promise: last.epoch, committed: Version::ZERO };
+    let standing = Standing { last, promise: last.epoch, committed: LogIndex::ZERO };
     Answer { node, round: 1, standing, key }
 }
 
@@ -49,7 +58,7 @@ fn promised(counter: u64, mut answer: Answer) -> Answer {
 
 /// The same replica, when it knows more to be committed.
 fn knowing(committed: u64, mut answer: Answer) -> Answer {
-    answer.standing.committed = Version::new(committed);
+    answer.standing.committed = LogIndex::new(committed);
     answer
 }
 
@@ -62,7 +71,7 @@ fn quorum_of(count: u64) -> usize {
 /// Applies the sound rule to a sample: the entry and the rule by which it may be returned.
 fn read(quorum: usize, answers: &[Answer]) -> (Option<EntryId>, Option<Rule>) {
     let candidate = candidate(answers).expect("there are answers");
-    (candidate.entry, verdict(quorum, &candidate, answers))
+    (candidate.entry.map(entry), verdict(quorum, &candidate, answers))
 }
 
 #[test]
@@ -92,7 +101,7 @@ fn a_commit_known_to_a_shorter_log_of_the_epoch_counts() {
 
 #[test]
 fn a_commit_of_an_earlier_epoch_does_not_confirm_the_candidate() {
-    // A's log is of epoch 2 and replaced version 3; B still holds, and knows committed, only what epoch 1
+    // A's log is of epoch 2 and replaced index 3; B still holds, and knows committed, only what epoch 1
     // wrote.
     let answers =
         [settled(A, id(2, 4), present(id(2, 3))), knowing(3, settled(B, id(1, 3), present(id(1, 1))))];
@@ -127,27 +136,31 @@ fn the_higher_epoch_decides_however_short_its_log_is() {
         settled(C, id(2, 3), present(id(1, 3))),
     ];
     let candidate = candidate(&answers).expect("there are answers");
-    assert_eq!((candidate.node, candidate.entry), (B, Some(id(1, 3))));
+    assert_eq!((candidate.node, candidate.entry.map(entry)), (B, Some(id(1, 3))));
     assert_eq!(verdict(3, &candidate, &answers), Some(Rule::KnownCommitted));
 }
 
 #[test]
 fn different_data_under_one_id_is_corruption() {
-    let with = |node, checksum, id| settled(node, id, KeyAnswer::Present { id, checksum, value: None });
+    let with = |node, checksum, id| {
+        settled(node, id, KeyAnswer::Present { write: write(id), checksum, value: None })
+    };
     let same = [with(A, 7, id(1, 2)), with(B, 7, id(1, 2)), with(C, 8, id(1, 3))];
     assert_eq!(differing(&same), None);
     let different = [with(A, 7, id(1, 2)), with(B, 8, id(1, 2))];
-    assert_eq!(differing(&different), Some((A, B, id(1, 2))));
+    assert_eq!(differing(&different), Some((A, B, write(id(1, 2)).id)));
     let value = Some(Bytes::from_static(b"changed"));
-    let changed = settled(B, id(1, 2), KeyAnswer::Present { id: id(1, 2), checksum: 7, value });
-    assert_eq!(differing(&[with(A, 7, id(1, 2)), changed]), Some((B, B, id(1, 2))));
+    let changed = settled(B, id(1, 2), KeyAnswer::Present { write: write(id(1, 2)), checksum: 7, value });
+    assert_eq!(differing(&[with(A, 7, id(1, 2)), changed]), Some((B, B, write(id(1, 2)).id)));
 }
 
 /// Wrong rule (a): what all members sampled hold for the key, by value and version. The epochs of their logs
 /// are left out of the comparison.
 fn without_the_epoch(quorum: usize, answers: &[Answer]) -> Option<EntryId> {
-    let first = answers.first()?.key.id()?;
-    (answers.len() >= quorum && answers.iter().all(|answer| answer.key.id() == Some(first))).then_some(first)
+    let first = answers.first()?.key.last_write().map(entry)?;
+    (answers.len() >= quorum
+        && answers.iter().all(|answer| answer.key.last_write().map(entry) == Some(first)))
+    .then_some(first)
 }
 
 /// N = 5. The leader of epoch 1 wrote (1,2) to A and B. E led epoch 2, with promises from C and D, wrote
@@ -181,7 +194,7 @@ fn a_comparison_without_the_epoch_returns_what_a_rival_replaces() {
 /// Wrong rule (b): the sound rule for fewer members than a write needs.
 fn with_a_smaller_read_quorum(answers: &[Answer]) -> Option<EntryId> {
     let candidate = candidate(answers)?;
-    verdict(2, &candidate, answers).and(candidate.entry)
+    verdict(2, &candidate, answers).and(candidate.entry.map(entry))
 }
 
 #[test]
@@ -209,10 +222,10 @@ fn a_read_quorum_smaller_than_the_write_quorum_returns_stale_values() {
     }
 }
 
-/// Wrong rule (c): the highest version among the values that are present.
+/// Wrong rule (c): the highest index among the values that are present.
 fn highest_present(answers: &[Answer]) -> Option<EntryId> {
     let values = answers.iter().filter(|answer| matches!(answer.key, KeyAnswer::Present { .. }));
-    values.filter_map(|answer| answer.key.id()).max_by_key(|id| id.version)
+    values.filter_map(|answer| answer.key.last_write().map(entry)).max_by_key(|id| id.index)
 }
 
 #[test]
@@ -242,7 +255,7 @@ fn the_highest_version_among_present_values_brings_a_deleted_key_back() {
 fn counting_unsettled_logs(quorum: usize, answers: &[Answer]) -> Option<EntryId> {
     let candidate = candidate(answers)?;
     let votes = answers.iter().filter(|answer| answer.standing.last >= candidate.position());
-    (votes.count() >= quorum).then_some(candidate.entry?)
+    (votes.count() >= quorum).then_some(entry(candidate.entry?))
 }
 
 #[test]

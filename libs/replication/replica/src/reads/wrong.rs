@@ -11,7 +11,7 @@ use crate::machine::Machine;
 /// Ranks an answer by the version that it names, whatever its epoch.
 pub(super) const fn version_of_key(answer: &Answer) -> EntryId {
     match answer.key {
-        KeyAnswer::Present { id, .. } => EntryId::new(Epoch::ZERO, id.version),
+        KeyAnswer::Present { write, .. } => EntryId::new(Epoch::ZERO, write.index),
         KeyAnswer::Absent { .. } => EntryId::ZERO,
     }
 }

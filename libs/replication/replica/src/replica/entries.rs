@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::Entry;
 use quorumkv_protocol::peer::{Append, AppendReply, Heartbeat, HeartbeatReply, PeerMessage};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use super::{Replica, Role};
 use crate::effects::DigestTask;
@@ -84,8 +84,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Handles the leader's commit version.
-    pub(super) fn on_committed(&mut self, from: NodeId, epoch: Epoch, committed: Version) {
+    /// Handles the leader's commit index.
+    pub(super) fn on_committed(&mut self, from: NodeId, epoch: Epoch, committed: LogIndex) {
         if self.core.is_credible(from, epoch) && epoch >= self.core.promise && self.follow(from, epoch) {
             self.follow_commit(committed);
         }
@@ -121,7 +121,7 @@ impl<M: Machine> Replica<M> {
         self.core.out.reply(from, correlation, PeerMessage::HeartbeatReply(reply));
     }
 
-    fn follow_commit(&mut self, committed: Version) {
+    fn follow_commit(&mut self, committed: LogIndex) {
         self.follower.commit(&mut self.core, committed, self.puller.is_installing());
     }
 
@@ -143,21 +143,21 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Puts `entries`, which follow `previous`, into the log: entries that are there already stay, and those
-    /// that differ are replaced. `previous` must be in the log. Returns the last version that is now known to
+    /// that differ are replaced. `previous` must be in the log. Returns the last index that is now known to
     /// equal the sender's log.
-    pub(super) fn splice(&mut self, previous: EntryId, entries: Vec<Arc<Entry<M::Payload>>>) -> Version {
-        let mut matched = previous.version;
+    pub(super) fn splice(&mut self, previous: EntryId, entries: Vec<Arc<Entry<M::Payload>>>) -> LogIndex {
+        let mut matched = previous.index;
         self.core.out.effects.log.reserve(entries.len());
         for entry in entries {
-            matched = entry.id.version;
-            if matched <= self.core.log.base().version || self.core.log.holds(entry.id) {
+            matched = entry.id.index;
+            if matched <= self.core.log.base().index || self.core.log.holds(entry.id) {
                 continue;
             }
             if matched <= self.core.log.last() {
                 mutant!(ConflictNotTruncated => continue);
                 assert!(
                     matched > self.core.committed,
-                    "a committed version never changes, but {} differs",
+                    "a committed index never changes, but {} differs",
                     entry.id
                 );
                 if self.core.truncate_after(matched.previous()) {
@@ -170,12 +170,12 @@ impl<M: Machine> Replica<M> {
         matched
     }
 
-    pub(super) fn mark_applied(&mut self, version: Version) {
-        let version = version.min(self.core.committed);
-        if version > self.core.applied {
-            self.core.applied = version;
-            self.core.machine.applied(version);
-            self.follower.refresh(version);
+    pub(super) fn mark_applied(&mut self, index: LogIndex) {
+        let index = index.min(self.core.committed);
+        if index > self.core.applied {
+            self.core.applied = index;
+            self.core.machine.applied(index);
+            self.follower.refresh(index);
         }
         let settings = &self.core.settings;
         let has_cache = !settings.caches_only_as_leader || matches!(self.role, Role::Leader(_));

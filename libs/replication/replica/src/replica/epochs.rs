@@ -4,7 +4,7 @@ use std::mem;
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::peer::{PeerMessage, VoteReply};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 
 use super::{Replica, Role};
 use crate::candidate::Candidate;
@@ -71,7 +71,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// A voter has promised `epoch`, and has this last entry.
-    pub(super) fn on_granted(&mut self, from: NodeId, epoch: Epoch, last: EntryId, committed: Version) {
+    pub(super) fn on_granted(&mut self, from: NodeId, epoch: Epoch, last: EntryId, committed: LogIndex) {
         let Role::Candidate(candidate) = &mut self.role else {
             return self.core.syncs.promises_received(self.core.now, epoch);
         };

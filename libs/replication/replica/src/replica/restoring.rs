@@ -37,7 +37,7 @@ impl<M: Machine> Replica<M> {
         if !self.puller.wants_entries(from, epoch) {
             return;
         }
-        if previous.version >= self.core.committed && !self.core.log.holds(previous) {
+        if previous.index >= self.core.committed && !self.core.log.holds(previous) {
             mutant!(RestoringGivesUp => return self.puller.cancel());
             let hint = self.core.log.last_possible_match(previous).unwrap_or(self.core.log.base());
             return self.puller.fetch_after(&mut self.core, hint);
@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
             return self.core.protocol_violation(from, what);
         }
         let (previous, committed) = (previous.max(self.core.committed_id()), self.core.committed);
-        let missing: Vec<_> = entries.into_iter().filter(|entry| entry.id.version > committed).collect();
+        let missing: Vec<_> = entries.into_iter().filter(|entry| entry.id.index > committed).collect();
         if missing.is_empty() {
             // The source has fewer entries than it reported: gather the promises again.
             self.puller.end();
@@ -65,7 +65,7 @@ impl<M: Machine> Replica<M> {
     /// The log was trimmed. The checkpoint of a snapshot can be reported before its installation, and the log has to
     /// name the last committed entry until then.
     pub(super) fn trimmed(&mut self, base: EntryId) {
-        if mutant!(TrimsBeforeInstallation => false, else base.version > self.core.committed) {
+        if mutant!(TrimsBeforeInstallation => false, else base.index > self.core.committed) {
             self.early_base = Some(base);
         } else {
             self.core.log.trim(base);
@@ -75,20 +75,20 @@ impl<M: Machine> Replica<M> {
     /// Handles an installed snapshot.
     pub(super) fn installed(&mut self, snapshot: EntryId) {
         self.puller.end();
-        if snapshot.version > self.core.committed {
-            self.core.committed = snapshot.version;
+        if snapshot.index > self.core.committed {
+            self.core.committed = snapshot.index;
             // Keep a log that contains the snapshot's entry: it may have been acknowledged to the leader.
             if mutant!(SnapshotDropsVotes => false, else self.core.log.holds(snapshot)) {
-                self.mark_applied(snapshot.version);
+                self.mark_applied(snapshot.index);
                 self.core.commit_configurations();
             } else {
-                self.core.applied = snapshot.version;
+                self.core.applied = snapshot.index;
                 self.core.log.reset(snapshot);
-                self.core.machine.reset(snapshot.version);
+                self.core.machine.reset(snapshot.index);
                 self.core.out.log(LogRecord::Base(snapshot));
                 self.reset_configurations();
             }
-            self.core.waiting.jumped(snapshot.version, &self.core.machine, &mut self.core.out);
+            self.core.waiting.jumped(snapshot.index, &self.core.machine, &mut self.core.out);
         }
         self.finish_repair(snapshot);
         if let Some(base) = self.early_base.take() {
@@ -109,8 +109,8 @@ impl<M: Machine> Replica<M> {
         if !before.is_damaged() {
             return;
         }
-        self.mark_applied(snapshot.version);
-        mutant!(RepairAppliesNothing => (), else self.core.apply_from(snapshot.version.next()));
+        self.mark_applied(snapshot.index);
+        mutant!(RepairAppliesNothing => (), else self.core.apply_from(snapshot.index.next()));
         self.core.out.notice(Notice::Repaired { snapshot });
     }
 

@@ -2,7 +2,7 @@
 
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, Version};
 
 use super::{Replica, Role};
 use crate::machine::Machine;
@@ -25,11 +25,17 @@ pub struct Status {
     pub leader_heard: Timestamp,
     /// The last entry of the log.
     pub last: EntryId,
+    /// The last index known to be committed.
+    pub committed: LogIndex,
+    /// The last index that the state has applied.
+    pub applied: LogIndex,
+    /// The version after the last entry of the log.
+    pub last_version: Version,
     /// The last version known to be committed.
-    pub committed: Version,
-    /// The last version that the state has applied.
-    pub applied: Version,
-    /// Versions that this node is behind the leader.
+    pub committed_version: Version,
+    /// The version of the state.
+    pub applied_version: Version,
+    /// Entries that this node is behind the leader.
     pub lag: u64,
     /// When the state last held every commit that a leader had reported. The report itself may have been old:
     /// only [`Replica::confirmed_at`] is a bound.
@@ -71,8 +77,8 @@ pub struct PeerProgress {
     /// The node.
     pub node: NodeId,
     /// Up to here its durable log is known to equal the leader's.
-    pub matched: Version,
-    /// Versions of the leader's log after that.
+    pub matched: LogIndex,
+    /// Entries of the leader's log after that.
     pub behind: u64,
     /// Whether the peer needs a snapshot, or is receiving one.
     pub restoring: bool,
@@ -144,6 +150,9 @@ impl<M: Machine> Replica<M> {
             last: self.core.log.last_id(),
             committed: self.core.committed,
             applied: self.core.applied,
+            last_version: self.core.machine.version_at(self.core.log.last(), &self.core.log),
+            committed_version: self.core.machine.version_at(self.core.committed, &self.core.log),
+            applied_version: self.core.machine.version_at(self.core.applied, &self.core.log),
             lag: if leads { 0 } else { self.follower.last.since(self.core.applied) },
             fresh: if leads { Some(self.core.now) } else { self.follower.fresh },
             restoring: self.puller.is_active(),

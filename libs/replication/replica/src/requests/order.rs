@@ -3,18 +3,18 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-use quorumkv_protocol::{RequestId, Version};
+use quorumkv_protocol::{LogIndex, RequestId};
 
 /// The number of gaps that is tolerated regardless of the deque's length.
 const TOLERATED_GAPS: usize = if cfg!(test) { 2 } else { 64 };
 
-/// The results of a table by version. Nearly all are removed soon after insertion and in nearly the same
+/// The results of a table by index. Nearly all are removed soon after insertion and in nearly the same
 /// order, so new ones are kept in a deque in which a removal leaves a gap.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Order {
     /// The results of a rebuilt table, which arrive in any order. All are older than those in `applied`.
-    restored: BTreeMap<Version, RequestId>,
-    applied: VecDeque<(Version, Option<RequestId>)>,
+    restored: BTreeMap<LogIndex, RequestId>,
+    applied: VecDeque<(LogIndex, Option<RequestId>)>,
     gaps: usize,
 }
 
@@ -28,50 +28,50 @@ impl Order {
     }
 
     /// The result of an entry that was just applied.
-    pub(super) fn push(&mut self, version: Version, request: RequestId) {
+    pub(super) fn push(&mut self, index: LogIndex, request: RequestId) {
         debug_assert!(
-            self.applied.back().is_none_or(|&(last, _)| last < version),
+            self.applied.back().is_none_or(|&(last, _)| last < index),
             "entries are applied in order"
         );
-        self.applied.push_back((version, Some(request)));
+        self.applied.push_back((index, Some(request)));
     }
 
-    /// A result of a table that is being rebuilt. Returns false if there is one with this version already.
-    pub(super) fn restore(&mut self, version: Version, request: RequestId) -> bool {
-        let slot = self.restored.entry(version);
+    /// A result of a table that is being rebuilt. Returns false if there is one with this index already.
+    pub(super) fn restore(&mut self, index: LogIndex, request: RequestId) -> bool {
+        let slot = self.restored.entry(index);
         let is_free = matches!(slot, Entry::Vacant(_));
         slot.or_insert(request);
         is_free
     }
 
-    pub(super) fn remove(&mut self, version: Version) {
-        if self.restored.remove(&version).is_some() {
+    pub(super) fn remove(&mut self, index: LogIndex) {
+        if self.restored.remove(&index).is_some() {
             return;
         }
-        if let Some(index) = self.find(version) {
-            self.gaps += usize::from(self.applied[index].1.take().is_some());
+        if let Some(place) = self.find(index) {
+            self.gaps += usize::from(self.applied[place].1.take().is_some());
         }
         self.close_gaps();
     }
 
-    fn find(&self, version: Version) -> Option<usize> {
-        // Fast path: its distance from the end is known if every later version has a slot.
+    fn find(&self, index: LogIndex) -> Option<usize> {
+        // Fast path: its distance from the end is known if every later index has a slot.
         let (last, _) = self.applied.back()?;
-        let expected = (self.applied.len() - 1).checked_sub(usize::try_from(last.since(version)).ok()?);
+        let expected = (self.applied.len() - 1).checked_sub(usize::try_from(last.since(index)).ok()?);
         match expected.map(|index| (index, &self.applied[index])) {
-            Some((index, (found, _))) if *found == version => Some(index),
-            _ => self.applied.binary_search_by_key(&version, |&(version, _)| version).ok(),
+            Some((place, (found, _))) if *found == index => Some(place),
+            _ => self.applied.binary_search_by_key(&index, |&(index, _)| index).ok(),
         }
     }
 
     /// Takes out the oldest.
-    pub(super) fn pop(&mut self) -> Option<(Version, RequestId)> {
+    pub(super) fn pop(&mut self) -> Option<(LogIndex, RequestId)> {
         if let Some(oldest) = self.restored.pop_first() {
             return Some(oldest);
         }
-        let (version, request) = self.applied.pop_front()?;
+        let (index, request) = self.applied.pop_front()?;
         self.close_gaps();
-        Some((version, request.expect("no gap is at the front")))
+        Some((index, request.expect("no gap is at the front")))
     }
 
     /// Removes the gaps at the front, and compacts the deque once it consists mostly of gaps.
@@ -85,19 +85,19 @@ impl Order {
         }
     }
 
-    /// The results after `version`, in order.
-    pub(super) fn after(&self, version: Version) -> impl Iterator<Item = (Version, RequestId)> {
-        let restored = self.restored.range(version.next()..).map(|(&version, &request)| (version, request));
-        let begin = self.applied.partition_point(|&(applied, _)| applied <= version);
+    /// The results after `index`, in order.
+    pub(super) fn after(&self, index: LogIndex) -> impl Iterator<Item = (LogIndex, RequestId)> {
+        let restored = self.restored.range(index.next()..).map(|(&index, &request)| (index, request));
+        let begin = self.applied.partition_point(|&(applied, _)| applied <= index);
         let applied = self.applied.range(begin..);
-        restored.chain(applied.filter_map(|&(version, request)| Some((version, request?))))
+        restored.chain(applied.filter_map(|&(index, request)| Some((index, request?))))
     }
 }
 
 /// Equality ignores gaps.
 impl PartialEq for Order {
     fn eq(&self, other: &Self) -> bool {
-        self.after(Version::ZERO).eq(other.after(Version::ZERO))
+        self.after(LogIndex::ZERO).eq(other.after(LogIndex::ZERO))
     }
 }
 

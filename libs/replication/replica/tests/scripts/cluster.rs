@@ -14,7 +14,7 @@ use quorumkv_protocol::client::{Write, WriteRequest};
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::PeerEnvelope;
-use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId, Version};
+use quorumkv_protocol::{ClientId, EntryId, LogIndex, NodeId, RequestId, Version};
 use quorumkv_replica::{
     DigestTask, Election, Input, Membership, Outgoing, PersistId, Proposal, Replica, Settings, Task,
     Timestamp, Token,
@@ -314,7 +314,7 @@ impl Cluster {
             done.extend(node.digested());
             let Some(entry) = node.to_apply.pop_front() else { break };
             node.store.borrow_mut().apply(&entry);
-            done.push(Input::Applied(entry.id.version));
+            done.push(Input::Applied(entry.id.index));
         }
         if !done.is_empty() {
             self.inputs(id, done);
@@ -366,10 +366,10 @@ impl Cluster {
         self.input(id, done);
     }
 
-    pub(crate) fn trim(&mut self, id: NodeId, version: Version) {
+    pub(crate) fn trim(&mut self, id: NodeId, index: LogIndex) {
         let node = self.node(id);
         node.saved = node.store.borrow().clone();
-        let base = node.disk.written.id_at(version).expect("the log holds it");
+        let base = node.disk.written.id_at(index).expect("the log holds it");
         assert!(node.disk.trim(base), "what is trimmed is on disk");
         self.input(id, Input::Trimmed(base));
     }
@@ -453,7 +453,7 @@ impl Cluster {
             || node
                 .digest
                 .as_ref()
-                .is_some_and(|task| task.compare.version == node.store.borrow().applied.version)
+                .is_some_and(|task| task.compare.index == node.store.borrow().applied.index)
             || !node.tasks.is_empty()
             || nodes.iter().any(|&peer| sent(peer))
     }

@@ -25,7 +25,7 @@
 //! apply 1                     the state of node 1 applies what was committed
 //! work 1                      node 1 does its oldest background task
 //! flip 1 k                    the value of k changes on the disk of node 1; with `spoil`, it cannot be read any more
-//! trim 1 to 3                 node 1 saves its state and trims its log up to that version
+//! trim 1 to 3                 node 1 saves its state and trims its log up to that index
 //! deliver 1 -> 2              what node 1 sent to node 2 arrives
 //! part 1 -> 2                 a part of a long message of node 1 comes to node 2
 //! disconnect 1 2 | connect 1 2
@@ -58,7 +58,7 @@ use cluster::{Ask, Cluster};
 use expect_test::expect_file;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::membership::Change;
-use quorumkv_protocol::{LeaseId, NodeId, Version};
+use quorumkv_protocol::{LeaseId, LogIndex, NodeId, Version};
 use quorumkv_replica::{Election, Input};
 
 fn number(word: &str) -> u64 {
@@ -133,7 +133,7 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
         ["work", id] => cluster.work(node(id)),
         ["flip", id, key] => cluster.damage(node(id), key, true),
         ["spoil", id, key] => cluster.damage(node(id), key, false),
-        ["trim", id, "to", version] => cluster.trim(node(id), Version::new(number(version))),
+        ["trim", id, "to", index] => cluster.trim(node(id), LogIndex::new(number(index))),
         ["deliver", from, "->", to] => cluster.deliver(node(from), node(to)),
         ["part", from, "->", to] => cluster.input(node(to), Input::PeerHeard(node(from))),
         ["disconnect", one, other] => cluster.disconnect(node(one), node(other)),
@@ -246,7 +246,7 @@ fn a_snapshot_of_a_later_epoch_than_the_request_is_not_stored() {
         }
         let [epoch, later] = [1, 2].map(|counter| Epoch::new(counter, node("1")));
         let position =
-            SnapshotPosition { snapshot: EntryId::new(later, Version::new(3)), cursor: bytes::Bytes::new() };
+            SnapshotPosition { snapshot: EntryId::new(later, LogIndex::new(3)), cursor: bytes::Bytes::new() };
         let chunk = SnapshotChunk { position, next: None, data: bytes::Bytes::new(), checksum: 0 };
         let envelope = PeerEnvelope { correlation: 0, body: PropagateReply::Chunk { epoch, chunk }.into() };
         cluster.input(node("3"), Input::Message { from: node("1"), envelope });

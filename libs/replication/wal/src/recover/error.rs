@@ -28,9 +28,9 @@ pub enum Damage {
     /// The log ends too early.
     #[error("the log ends at {last}, but is known to have reached {known_durable}")]
     TooShort {
-        /// The last version recovered.
+        /// The last index recovered.
         last: u64,
-        /// The version that the caller knows to have been durable.
+        /// The index that the caller knows to have been durable.
         known_durable: u64,
     },
 }
@@ -54,7 +54,7 @@ pub enum OpenError {
     Absent {
         /// The directory.
         directory: PathBuf,
-        /// The version that the caller knows to have been durable.
+        /// The index that the caller knows to have been durable.
         known_durable: NonZeroU64,
     },
     /// A segment is missing between others, or after a sealed one.

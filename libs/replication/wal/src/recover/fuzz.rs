@@ -145,16 +145,16 @@ fn check_cleared(disk: &Disk, segments: &[(u64, Vec<u8>)], opened: &OpenLog) {
     }
 }
 
-/// Every entry can be read, and is the newest that was written with its version; and verification finds no
+/// Every entry can be read, and is the newest that was written with its index; and verification finds no
 /// damage.
 fn check_readers(image: &Image, upto: usize, opened: OpenLog) {
     let Recovered { base, last, .. } = opened.recovered;
     let reader = Reader::new(Arc::new(opened.shared));
-    let entries = reader.read(base.version + 1, u64::MAX).expect("what was recovered can be read");
-    assert_eq!(entries.len() as u64, last.version - base.version);
-    for (version, entry) in (base.version + 1..).zip(entries) {
+    let entries = reader.read(base.index + 1, u64::MAX).expect("what was recovered can be read");
+    assert_eq!(entries.len() as u64, last.index - base.index);
+    for (index, entry) in (base.index + 1..).zip(entries) {
         let newest = image.records[..upto].iter().rev().find_map(|written| match &written.record {
-            Record::Entry { mark, payload } if mark.version == version => Some((*mark, payload)),
+            Record::Entry { mark, payload } if mark.index == index => Some((*mark, payload)),
             _ => None,
         });
         assert_eq!(newest, Some((entry.mark, &entry.payload)));

@@ -243,7 +243,7 @@ mod tests {
                 &mut record,
                 log,
                 context,
-                &Record::Entry { mark: Mark { epoch: Epoch { counter: 2, node: 1 }, version: 3 }, payload },
+                &Record::Entry { mark: Mark { epoch: Epoch { counter: 2, node: 1 }, index: 3 }, payload },
             );
             rest[at..at + record.len()].copy_from_slice(&record);
             find_witness(&rest, log, bad)

@@ -44,8 +44,8 @@ fn segment(
     (directory, path)
 }
 
-fn entry(version: u64) -> Record {
-    Record::Entry { mark: Mark { epoch: EPOCH, version }, payload: "x".into() }
+fn entry(index: u64) -> Record {
+    Record::Entry { mark: Mark { epoch: EPOCH, index }, payload: "x".into() }
 }
 
 fn open_in(directory: &tempfile::TempDir) -> Result<Recovered, OpenError> {
@@ -56,7 +56,7 @@ fn open_in(directory: &tempfile::TempDir) -> Result<Recovered, OpenError> {
 fn an_intact_record_that_cannot_follow_is_damage_and_not_a_torn_tail() {
     let (directory, path) = segment(&header(), &[entry(1), entry(3)], |previous| previous);
     let before = fs::read(&path).unwrap();
-    let mark = Mark { epoch: EPOCH, version: 3 };
+    let mark = Mark { epoch: EPOCH, index: 3 };
     let expected = Damage::Contradiction(InvalidRecord::Gap { mark, last: 1 });
     let result = open_in(&directory);
     let Err(OpenError::Damaged { offset, reason, .. }) = result else {
@@ -71,7 +71,7 @@ fn an_intact_record_with_another_predecessor_is_not_taken() {
     let (directory, _) =
         segment(&header(), &[entry(1), entry(2)], |previous| previous ^ u32::from(previous != 0));
     let recovered = open_in(&directory).unwrap();
-    assert_eq!(recovered.last, Mark { epoch: EPOCH, version: 1 });
+    assert_eq!(recovered.last, Mark { epoch: EPOCH, index: 1 });
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_segment_of_the_format_before_is_read_and_one_of_another_is_named() {
         fs::write(&path, &bytes).unwrap();
         open_in(&directory)
     };
-    assert_eq!(open_as(1).unwrap().last, Mark { epoch: EPOCH, version: 1 });
+    assert_eq!(open_as(1).unwrap().last, Mark { epoch: EPOCH, index: 1 });
     for unknown in [0, 3, 9] {
         let result = open_as(unknown);
         let named = matches!(result, Err(OpenError::Format { format, .. }) if format == u32::from(unknown));
@@ -95,7 +95,7 @@ fn a_segment_of_the_format_before_is_read_and_one_of_another_is_named() {
 
 #[test]
 fn a_log_whose_first_segments_were_trimmed_starts_from_its_header() {
-    let base = Mark { epoch: EPOCH, version: 40 };
+    let base = Mark { epoch: EPOCH, index: 40 };
     let header = SegmentHeader {
         sequence: 5,
         start: 1 << 30,
@@ -106,7 +106,7 @@ fn a_log_whose_first_segments_were_trimmed_starts_from_its_header() {
     };
     let (directory, _) = segment(&header, &[entry(41)], |previous| previous);
     let recovered = open_in(&directory).unwrap();
-    let last = Mark { epoch: EPOCH, version: 41 };
+    let last = Mark { epoch: EPOCH, index: 41 };
     let expected = Recovered { promise: Some(EPOCH), base, last, epochs: vec![(EPOCH, 41)] };
     assert_eq!(recovered, expected);
 }

@@ -22,7 +22,7 @@ fn with(faults: FaultHook) -> Options {
 const LAST: u64 = 240;
 
 /// A run over several segments, some of which are reused, with a promise and trims, until it completes or the
-/// disk fails. Returns the last version that was acknowledged.
+/// disk fails. Returns the last index that was acknowledged.
 fn run(directory: &Path, options: Options) -> u64 {
     let Ok((log, _)) = Log::open(directory, options, 0) else {
         return 0;
@@ -35,8 +35,7 @@ fn run(directory: &Path, options: Options) -> u64 {
     let mut writer = log.spawn(on_durable, |_| ()).expect("threads start");
     let mut acknowledged = 0;
     for first in (1..=LAST).step_by(5) {
-        let mut records: Vec<Record> =
-            (first..first + 5).map(|version| sized_entry(1, version, 270)).collect();
+        let mut records: Vec<Record> = (first..first + 5).map(|index| sized_entry(1, index, 270)).collect();
         records.insert(0, Record::Promise { epoch: epoch(3) });
         if writer.submit(Batch { records, ticket: first + 4 }).is_err() {
             break;
@@ -72,19 +71,16 @@ fn a_process_that_dies_at_any_operation_finds_all_it_had_acknowledged() {
 
         let (mut running, recovered) = open(&path, small());
         assert!(
-            recovered.last.version >= acknowledged,
+            recovered.last.index >= acknowledged,
             "operation {fatal}: {recovered:?}, {acknowledged} acknowledged"
         );
         if acknowledged >= 1 {
             assert_eq!(recovered.promise, Some(epoch(3)), "operation {fatal}");
         }
-        assert!(
-            recovered.base.version <= acknowledged.saturating_sub(20),
-            "operation {fatal}: {recovered:?}"
-        );
+        assert!(recovered.base.index <= acknowledged.saturating_sub(20), "operation {fatal}: {recovered:?}");
         let entries = running.read_all().len() as u64;
-        assert_eq!(entries, recovered.last.version - recovered.base.version, "operation {fatal}");
-        running.append(vec![sized_entry(4, recovered.last.version + 1, 270)]);
+        assert_eq!(entries, recovered.last.index - recovered.base.index, "operation {fatal}");
+        running.append(vec![sized_entry(4, recovered.last.index + 1, 270)]);
         if !died.load(Ordering::SeqCst) {
             assert_eq!(acknowledged, LAST);
             assert!(fatal > 120, "there is more to fail than {fatal} operations");
@@ -202,7 +198,7 @@ fn a_spare_that_could_not_be_made_is_retried_when_it_is_needed() {
         Ok(())
     };
     let (mut running, _) = open(directory.path(), with(Arc::new(hook)));
-    running.append((1..=100).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((1..=100).map(|index| sized_entry(1, index, 270)).collect());
     assert_eq!(running.read_all().len(), 100);
 }
 
@@ -217,13 +213,13 @@ fn a_disk_that_stays_full_ends_the_writer_when_a_segment_is_needed() {
         _ => Ok(()),
     };
     let (mut running, _) = open(directory.path(), with(Arc::new(hook)));
-    running.submit((1..=100).map(|version| sized_entry(1, version, 270)).collect());
+    running.submit((1..=100).map(|index| sized_entry(1, index, 270)).collect());
     let error = running.failures.recv().expect("the failure is reported");
     assert_eq!(error.source.kind(), io::ErrorKind::StorageFull);
     drop(running);
     // The records that were written before the segment was full still exist.
     let (_, recovered) = open(directory.path(), small());
-    assert!((30..100).contains(&recovered.last.version));
+    assert!((30..100).contains(&recovered.last.index));
 }
 
 #[test]
@@ -239,7 +235,7 @@ fn a_log_that_waits_for_space_continues_when_there_is_some_or_a_segment_is_trimm
         let options = Options { wait_for_space: true, ..with(Arc::new(hook)) };
         let (mut running, _) = open(directory.path(), options);
         let entries =
-            |versions: std::ops::RangeInclusive<u64>| versions.map(|version| sized_entry(1, version, 270));
+            |indexes: std::ops::RangeInclusive<u64>| indexes.map(|index| sized_entry(1, index, 270));
         running.append(entries(1..=100).collect());
         is_full.store(true, Ordering::SeqCst);
         let mut last = 100;
@@ -255,7 +251,7 @@ fn a_log_that_waits_for_space_continues_when_there_is_some_or_a_segment_is_trimm
             std::thread::sleep(std::time::Duration::from_millis(300));
             is_full.store(false, Ordering::SeqCst);
         }
-        while running.reader.last().version < last + 60 {
+        while running.reader.last().index < last + 60 {
             assert!(running.failures.try_recv().is_err());
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
@@ -339,7 +335,7 @@ fn a_failed_removal_leaves_no_gap_and_is_retried() {
         Ok(())
     };
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=200).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((1..=200).map(|index| sized_entry(1, index, 270)).collect());
     drop(running);
     // Segments of another size than new ones are not reused, but removed.
     let (mut running, _) =
@@ -347,11 +343,11 @@ fn a_failed_removal_leaves_no_gap_and_is_retried() {
     running.writer.trim(150);
     drop(running);
     let (mut running, recovered) = open(directory.path(), small());
-    assert!(recovered.base.version < 100, "{recovered:?}");
+    assert!(recovered.base.index < 100, "{recovered:?}");
     let first = running.writer.trim(150);
     drop(running);
     let (_, recovered) = open(directory.path(), small());
-    assert_eq!(recovered.base.version + 1, first);
+    assert_eq!(recovered.base.index + 1, first);
 }
 
 #[test]
@@ -369,7 +365,7 @@ fn a_segment_that_cannot_be_reused_is_removed() {
             Ok(())
         };
         let mut log = Log::open(directory.path(), with(Arc::new(hook)), 0).unwrap().0.in_steps();
-        log.write((1..=100).map(|version| sized_entry(1, version, 270)).collect()).unwrap();
+        log.write((1..=100).map(|index| sized_entry(1, index, 270)).collect()).unwrap();
         log.sync().unwrap();
         armed.store(true, Ordering::SeqCst);
         let first = log.trim(50);
@@ -378,7 +374,7 @@ fn a_segment_that_cannot_be_reused_is_removed() {
         assert!(names.into_iter().all(|path| is_segment(&path)), "{operation:?}: nothing is left");
         drop(log);
         let (_, recovered) = open(directory.path(), small());
-        assert_eq!((recovered.base.version + 1, recovered.last), (first, mark(1, 100)), "{operation:?}");
+        assert_eq!((recovered.base.index + 1, recovered.last), (first, mark(1, 100)), "{operation:?}");
     }
 }
 
@@ -465,7 +461,7 @@ fn a_segment_gets_its_name_after_all_before_is_durable_and_its_records_after_tha
         };
         let (mut running, _) = open(directory.path(), Options { sync, ..with(Arc::new(hook)) });
         for first in (1..=300).step_by(20) {
-            running.append((first..first + 20).map(|version| sized_entry(1, version, 270)).collect());
+            running.append((first..first + 20).map(|index| sized_entry(1, index, 270)).collect());
             running.writer.trim(first);
             if sync {
                 let order = order.lock().unwrap();

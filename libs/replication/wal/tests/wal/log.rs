@@ -15,7 +15,7 @@ use crate::common::{
 #[test]
 fn what_is_appended_is_read_back_and_survives_a_reopen() {
     let directory = tempfile::tempdir().unwrap();
-    let records: Vec<Record> = (1..=20).map(|version| entry(1 + version / 8, version)).collect();
+    let records: Vec<Record> = (1..=20).map(|index| entry(1 + index / 8, index)).collect();
     let entries: Vec<_> = records.iter().map(as_entry).collect();
     let (mut running, recovered) = open(directory.path(), small());
     assert_eq!((recovered.base, recovered.last, recovered.promise), (Mark::ZERO, Mark::ZERO, None));
@@ -35,25 +35,25 @@ fn what_is_appended_is_read_back_and_survives_a_reopen() {
 fn a_read_is_bounded_by_bytes_but_returns_one_entry_at_least() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=10).map(|version| sized_entry(1, version, 200)).collect());
-    let versions = |from, max_bytes| {
+    running.append((1..=10).map(|index| sized_entry(1, index, 200)).collect());
+    let indexes = |from, max_bytes| {
         let entries = running.reader.read(from, max_bytes).unwrap();
-        entries.iter().map(|entry| entry.mark.version).collect::<Vec<_>>()
+        entries.iter().map(|entry| entry.mark.index).collect::<Vec<_>>()
     };
-    assert_eq!(versions(3, 0), [3]);
-    assert_eq!(versions(3, 3 * 248), [3, 4, 5]);
-    assert_eq!(versions(3, 4 * 248 - 1), [3, 4, 5]);
-    assert_eq!(versions(10, u64::MAX), [10]);
-    assert_eq!(versions(11, u64::MAX), []);
-    assert_eq!(versions(u64::MAX, u64::MAX), []);
+    assert_eq!(indexes(3, 0), [3]);
+    assert_eq!(indexes(3, 3 * 248), [3, 4, 5]);
+    assert_eq!(indexes(3, 4 * 248 - 1), [3, 4, 5]);
+    assert_eq!(indexes(10, u64::MAX), [10]);
+    assert_eq!(indexes(11, u64::MAX), []);
+    assert_eq!(indexes(u64::MAX, u64::MAX), []);
     assert!(matches!(running.reader.read(0, 1), Err(ReadError::Trimmed { first: 1 })));
 }
 
 #[test]
-fn an_entry_overwrites_those_at_its_version_and_above() {
+fn an_entry_overwrites_those_at_its_index_and_above() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=6).map(|version| entry(1, version)).collect());
+    running.append((1..=6).map(|index| entry(1, index)).collect());
     running.append(vec![entry(2, 4), entry(2, 5), entry(3, 5)]);
     let expected: Vec<_> =
         [entry(1, 1), entry(1, 2), entry(1, 3), entry(2, 4), entry(3, 5)].iter().map(as_entry).collect();
@@ -74,7 +74,7 @@ fn an_entry_overwrites_those_at_its_version_and_above() {
 fn a_truncation_takes_entries_back_without_another_in_their_place() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=6).map(|version| entry(1, version)).collect());
+    running.append((1..=6).map(|index| entry(1, index)).collect());
     running.append(vec![Record::Truncate { to: mark(1, 2) }]);
     assert_eq!(running.reader.last(), mark(1, 2));
     drop(running);
@@ -105,7 +105,7 @@ fn a_base_voids_all_entries_and_keeps_the_promise() {
 #[test]
 fn the_log_rolls_over_many_segments_even_within_one_batch() {
     let directory = tempfile::tempdir().unwrap();
-    let records: Vec<Record> = (1..=300).map(|version| sized_entry(1, version, 270)).collect();
+    let records: Vec<Record> = (1..=300).map(|index| sized_entry(1, index, 270)).collect();
     let entries: Vec<_> = records.iter().map(as_entry).collect();
     let (mut running, _) = open(directory.path(), small());
     running.append(records[..200].to_vec());
@@ -134,14 +134,14 @@ fn segments_that_were_trimmed_are_reused_and_what_they_held_is_gone() {
     let options = Options { faults: Some(Arc::new(hook)), ..small() };
     let mut log = Log::open(directory.path(), options, 0).unwrap().0.in_steps();
     let reader = log.reader();
-    for version in 1..=2000 {
-        log.write(vec![sized_entry(1, version, 270)]).unwrap();
+    for index in 1..=2000 {
+        log.write(vec![sized_entry(1, index, 270)]).unwrap();
         log.sync().unwrap();
-        log.trim(version.saturating_sub(40));
-        let newest = reader.read(version.saturating_sub(20).max(1), u64::MAX).unwrap();
-        assert_eq!(newest.last().unwrap(), &as_entry(&sized_entry(1, version, 270)));
+        log.trim(index.saturating_sub(40));
+        let newest = reader.read(index.saturating_sub(20).max(1), u64::MAX).unwrap();
+        assert_eq!(newest.last().unwrap(), &as_entry(&sized_entry(1, index, 270)));
     }
-    let (base, retained) = (reader.base().version, read_all(&reader, u64::MAX));
+    let (base, retained) = (reader.base().index, read_all(&reader, u64::MAX));
     assert!(base >= 1900, "{base}");
     let mut last = 0;
     while let Some(segment) = reader.verify_after(last).unwrap() {
@@ -152,7 +152,7 @@ fn segments_that_were_trimmed_are_reused_and_what_they_held_is_gone() {
     drop(log);
 
     let (running, recovered) = open(directory.path(), small());
-    assert_eq!((recovered.base.version, recovered.last), (base, mark(1, 2000)));
+    assert_eq!((recovered.base.index, recovered.last), (base, mark(1, 2000)));
     assert_eq!(running.read_all(), retained);
 }
 
@@ -161,13 +161,13 @@ fn trimming_removes_whole_segments_and_keeps_promise_and_base() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
     running.append(vec![Record::Promise { epoch: epoch(3) }]);
-    running.append((1..=300).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((1..=300).map(|index| sized_entry(1, index, 270)).collect());
     let (bytes, segments_before) = (running.reader.bytes(), segments(directory.path()).len());
 
     assert_eq!(running.writer.trim(1), 1);
     let first = running.writer.trim(200);
     assert!((150..=200).contains(&first), "{first}");
-    assert_eq!(running.reader.first_version(), first);
+    assert_eq!(running.reader.first_index(), first);
     assert!(running.reader.bytes() < bytes);
     assert!(matches!(running.reader.read(first - 1, 1), Err(ReadError::Trimmed { .. })));
     assert_eq!(running.read_all().len() as u64, 301 - first);
@@ -193,9 +193,9 @@ fn a_log_is_kept_to_its_size_however_long_its_entries_are() {
     let segment = small().segment_bytes;
     let mut longest = 0;
     // Short ones, long ones, and short ones again.
-    for version in 1..=1500 {
-        let length = if (500..600).contains(&version) { 4000 } else { 20 };
-        running.append(vec![sized_entry(1, version, length)]);
+    for index in 1..=1500 {
+        let length = if (500..600).contains(&index) { 4000 } else { 20 };
+        running.append(vec![sized_entry(1, index, length)]);
         let beyond = running.reader.highest_beyond(3 * segment);
         running.writer.trim(beyond + 1);
         longest = longest.max(running.reader.bytes());
@@ -208,11 +208,11 @@ fn a_log_is_kept_to_its_size_however_long_its_entries_are() {
 fn the_base_after_a_trim_is_exact_even_when_trimmed_entries_had_been_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=60).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((1..=60).map(|index| sized_entry(1, index, 270)).collect());
     assert_eq!(segments(directory.path()).len(), 2);
     running.append(vec![entry(2, 5), entry(2, 6)]);
-    assert_eq!(running.writer.trim(7), 1, "overwritten entries of higher versions hold their segment");
-    running.append((7..=100).map(|version| sized_entry(2, version, 270)).collect());
+    assert_eq!(running.writer.trim(7), 1, "overwritten entries of higher indexes hold their segment");
+    running.append((7..=100).map(|index| sized_entry(2, index, 270)).collect());
     assert_eq!(running.writer.trim(39), 5);
     drop(running);
     let (running, recovered) = open(directory.path(), small());
@@ -249,8 +249,8 @@ fn what_arrives_during_a_sync_shares_the_next_one() {
     arrived.recv().unwrap();
     // Written, if not durable: readable.
     assert_eq!(running.read_all().len(), 1);
-    for version in 2..=50 {
-        running.submit(vec![entry(1, version)]);
+    for index in 2..=50 {
+        running.submit(vec![entry(1, index)]);
     }
     running.submit(vec![]);
     open_gate.send(()).unwrap();
@@ -337,8 +337,8 @@ fn an_invalid_batch_is_refused_whole() {
 fn a_log_can_run_without_syncs() {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), Options { sync: false, ..small() });
-    for version in 1..=200 {
-        running.append(vec![sized_entry(1, version, 270)]);
+    for index in 1..=200 {
+        running.append(vec![sized_entry(1, index, 270)]);
     }
     drop(running);
     assert_eq!(entries_in(directory.path()).len(), 200);
@@ -355,7 +355,7 @@ fn readers_see_one_moment_while_the_log_is_overwritten_and_trimmed() {
             std::thread::spawn(move || {
                 let mut reads = 0;
                 while !done.load(Ordering::SeqCst) || reads == 0 {
-                    let first = reader.first_version();
+                    let first = reader.first_index();
                     let entries = match reader.read(first, 20_000) {
                         Err(ReadError::Trimmed { first: now }) => {
                             assert!(now > first);
@@ -363,9 +363,9 @@ fn readers_see_one_moment_while_the_log_is_overwritten_and_trimmed() {
                         }
                         entries => entries.unwrap(),
                     };
-                    for (version, found) in (first..).zip(&entries) {
+                    for (index, found) in (first..).zip(&entries) {
                         let counter = found.mark.epoch.counter;
-                        assert_eq!(found, &as_entry(&sized_entry(counter, version, 270)));
+                        assert_eq!(found, &as_entry(&sized_entry(counter, index, 270)));
                     }
                     assert!(entries.is_sorted_by_key(|entry| entry.mark));
                     reads += 1;
@@ -375,7 +375,7 @@ fn readers_see_one_moment_while_the_log_is_overwritten_and_trimmed() {
         .collect();
     let mut last = 0;
     for counter in 1..=100 {
-        running.append((last + 1..=last + 30).map(|version| sized_entry(counter, version, 270)).collect());
+        running.append((last + 1..=last + 30).map(|index| sized_entry(counter, index, 270)).collect());
         // The next round overwrites the last ten.
         last += 20;
         running.writer.trim(last.saturating_sub(60));
@@ -389,8 +389,7 @@ fn a_record_that_is_larger_than_a_segment_gets_a_larger_one() {
     let directory = tempfile::tempdir().unwrap();
     let segment = usize::try_from(small().segment_bytes).unwrap();
     let lengths = [3 * segment, 10, segment, 2 * segment + 1, segment / 4];
-    let records: Vec<_> =
-        (1..).zip(lengths).map(|(version, length)| sized_entry(1, version, length)).collect();
+    let records: Vec<_> = (1..).zip(lengths).map(|(index, length)| sized_entry(1, index, length)).collect();
     let entries: Vec<_> = records.iter().map(as_entry).collect();
     let (mut running, _) = open(directory.path(), small());
     running.append(records);

@@ -46,13 +46,13 @@ impl Model {
         self.entries.last().map_or(self.base, |entry| entry.mark)
     }
 
-    /// A version from the base to the last.
+    /// An index from the base to the last.
     fn pick(&self, at: u8) -> u64 {
-        self.base.version + self.entries.len() as u64 * u64::from(at) / 255
+        self.base.index + self.entries.len() as u64 * u64::from(at) / 255
     }
 
-    fn truncate(&mut self, version: u64) {
-        self.entries.truncate(usize::try_from(version - self.base.version).unwrap());
+    fn truncate(&mut self, index: u64) {
+        self.entries.truncate(usize::try_from(index - self.base.index).unwrap());
     }
 
     fn push(&mut self, records: &[Record]) {
@@ -63,7 +63,7 @@ impl Model {
         let mut epochs: Vec<(Epoch, u64)> = Vec::new();
         for Entry { mark, .. } in &self.entries {
             if epochs.last().is_none_or(|(epoch, _)| *epoch != mark.epoch) {
-                epochs.push((mark.epoch, mark.version));
+                epochs.push((mark.epoch, mark.index));
             }
         }
         Recovered { promise: self.promise, base: self.base, last: self.last(), epochs }
@@ -71,7 +71,7 @@ impl Model {
 }
 
 fn entries_from(counter: u64, first: u64, count: u64, payload: usize) -> Vec<Record> {
-    (first..first + count).map(|version| sized_entry(counter, version, payload)).collect()
+    (first..first + count).map(|index| sized_entry(counter, index, payload)).collect()
 }
 
 fn live(steps: Vec<Step>) {
@@ -82,7 +82,7 @@ fn live(steps: Vec<Step>) {
         match step {
             Step::Append { entries, payload, new_epoch, waits } => {
                 model.counter += u64::from(new_epoch);
-                let records = entries_from(model.counter, model.last().version + 1, entries, payload);
+                let records = entries_from(model.counter, model.last().index + 1, entries, payload);
                 model.push(&records);
                 log.submit(records);
                 if waits {
@@ -108,9 +108,9 @@ fn live(steps: Vec<Step>) {
             }
             Step::Base { ahead, back } => {
                 model.counter += 1;
-                let version = model.last().version;
-                let version = if back { version.saturating_sub(ahead).max(1) } else { version + ahead };
-                model.base = common::mark(model.counter, version);
+                let index = model.last().index;
+                let index = if back { index.saturating_sub(ahead).max(1) } else { index + ahead };
+                model.base = common::mark(model.counter, index);
                 model.entries.clear();
                 log.submit(vec![Record::Base { mark: model.base }]);
             }
@@ -118,8 +118,8 @@ fn live(steps: Vec<Step>) {
                 log.wait();
                 let below = model.pick(at);
                 let first = log.writer.trim(below);
-                assert!(first == model.base.version + 1 || first <= below, "{first} is above {below}");
-                let gone = usize::try_from(first - 1 - model.base.version).unwrap();
+                assert!(first == model.base.index + 1 || first <= below, "{first} is above {below}");
+                let gone = usize::try_from(first - 1 - model.base.index).unwrap();
                 model.base = model.entries.drain(..gone).last().map_or(model.base, |entry| entry.mark);
             }
             Step::Read { max_bytes } => {

@@ -10,7 +10,7 @@ use crate::common::{
 
 /// Six records, each synced before the next is written.
 fn six() -> Image {
-    Image::of((1..=6).map(|version| vec![entry(1, version)]).collect())
+    Image::of((1..=6).map(|index| vec![entry(1, index)]).collect())
 }
 
 fn damage(result: Result<(Log, quorumkv_wal::Recovered), OpenError>) -> (u64, Damage) {
@@ -111,7 +111,7 @@ fn an_empty_directory_is_a_fresh_log_unless_something_is_known() {
 
 #[test]
 fn a_record_in_a_wrong_place_is_seen() {
-    let records = (1..=6).map(|version| vec![sized_entry(1, version, 24)]).collect();
+    let records = (1..=6).map(|index| vec![sized_entry(1, index, 24)]).collect();
     let image = Image::of(records);
     let ends = &image.ends;
     let size = ends[1] - ends[0];
@@ -132,7 +132,7 @@ fn a_record_in_a_wrong_place_is_seen() {
 
 #[test]
 fn good_records_after_a_bad_one_of_the_same_batch_are_a_torn_tail() {
-    let batch: Vec<Record> = (3..=8).map(|version| entry(1, version)).collect();
+    let batch: Vec<Record> = (3..=8).map(|index| entry(1, index)).collect();
     let image = Image::of(vec![vec![entry(1, 1)], vec![entry(1, 2)], batch]);
     let start_of_batch = image.ends[2];
     for at in start_of_batch..start_of_batch + 64 {
@@ -173,7 +173,7 @@ fn mix(random: &mut fastrand::Rng, unit: usize, old: &[u8], new: &[u8]) -> Vec<u
 #[test]
 fn any_part_of_an_unsynced_group_is_a_torn_tail_and_so_is_a_crash_while_it_is_cleared() {
     let mut random = fastrand::Rng::with_seed(1);
-    let batch: Vec<Record> = (4..=30).map(|version| sized_entry(1, version, random.usize(1..700))).collect();
+    let batch: Vec<Record> = (4..=30).map(|index| sized_entry(1, index, random.usize(1..700))).collect();
     let image = Image::of(vec![vec![entry(1, 1)], vec![entry(1, 2), entry(1, 3)], batch.clone()]);
     let mut old = image.bytes.clone();
     old[image.ends[2]..].fill(0);
@@ -183,7 +183,7 @@ fn any_part_of_an_unsynced_group_is_a_torn_tail_and_so_is_a_crash_while_it_is_cl
         let torn = mix(&mut random, unit, &old, &image.bytes);
         image.write(&torn);
         let (log, recovered) = open(3);
-        assert!((3..=30).contains(&recovered.last.version));
+        assert!((3..=30).contains(&recovered.last.index));
         let survived = log.reader().read(4, u64::MAX).unwrap();
         assert!(
             survived.iter().eq(batch.iter().map(as_entry).collect::<Vec<_>>().iter().take(survived.len()))
@@ -203,8 +203,8 @@ fn any_part_of_an_unsynced_group_is_a_torn_tail_and_so_is_a_crash_while_it_is_cl
         drop(running);
         let torn = mix(&mut random, unit, &cleared, &fs::read(&image.path).unwrap());
         image.write(&torn);
-        let (log, _) = open(recovered.last.version);
-        let found = log.reader().read(recovered.last.version + 1, u64::MAX).unwrap();
+        let (log, _) = open(recovered.last.index);
+        let found = log.reader().read(recovered.last.index + 1, u64::MAX).unwrap();
         let expected: Vec<Entry> = next.iter().map(as_entry).take(found.len()).collect();
         assert_eq!(found, expected, "round {round}: nothing of the first comes back");
     }
@@ -244,7 +244,7 @@ fn again_in_epoch_two(record: &Record) -> Record {
 fn several_segments() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let (mut running, _) = open(directory.path(), small());
-    running.append((1..=120).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((1..=120).map(|index| sized_entry(1, index, 270)).collect());
     running.append(vec![Record::Promise { epoch: epoch(2) }]);
     drop(running);
     assert_eq!(segments(directory.path()).len(), 4);
@@ -336,7 +336,7 @@ fn segments_keep_their_size_and_too_small_ones_are_refused() {
     let larger = quorumkv_wal::Options { segment_bytes: 64 << 10, ..small() };
     let (mut running, recovered) = open(directory.path(), larger);
     assert_eq!(recovered.last, mark(1, 120));
-    running.append((121..=300).map(|version| sized_entry(1, version, 270)).collect());
+    running.append((121..=300).map(|index| sized_entry(1, index, 270)).collect());
     drop(running);
     assert_eq!(entries_in(directory.path()).len(), 300);
     let result = Log::open(directory.path(), quorumkv_wal::Options { segment_bytes: 8191, ..small() }, 0);
@@ -353,7 +353,7 @@ fn a_record_damaged_under_a_running_log_is_an_error_for_its_reader() {
     let reader = log.reader();
     assert_eq!(reader.read(1, 200).unwrap().len(), 2);
     let error = reader.read(1, u64::MAX).unwrap_err();
-    assert!(matches!(error, quorumkv_wal::ReadError::Damaged { version: 4, .. }), "{error:?}");
+    assert!(matches!(error, quorumkv_wal::ReadError::Damaged { index: 4, .. }), "{error:?}");
 }
 
 #[test]

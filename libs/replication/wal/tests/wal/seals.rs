@@ -91,7 +91,7 @@ fn a_full_disk_does_not_keep_a_log_without_seals_from_opening() {
         _ => Ok(()),
     });
     let (_, recovered) = Log::open(directory.path(), Options { faults: Some(faults), ..small() }, 0).unwrap();
-    assert_eq!(recovered.last.version, 2);
+    assert_eq!(recovered.last.index, 2);
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn the_seal_of_a_recycled_segment_means_nothing_in_its_next_use() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = Log::open(directory.path(), small(), 0).unwrap().0.in_steps();
     // Each entry fills a segment up to the same block boundary, so no write erases the old seal.
-    for version in 1..=4 {
-        log.write(vec![sized_entry(1, version, 2 * HEADER - RECORD_HEADER)]).unwrap();
+    for index in 1..=4 {
+        log.write(vec![sized_entry(1, index, 2 * HEADER - RECORD_HEADER)]).unwrap();
         log.sync().unwrap();
-        log.trim(version);
+        log.trim(index);
     }
     drop(log);
     let (_, bytes) = segments(directory.path()).pop_last().unwrap();
     assert!(bytes[records_end(&bytes).unwrap()..].starts_with(b"followed"));
     let (_, recovered) = Log::open(directory.path(), small(), 0).unwrap();
-    assert_eq!(recovered.last.version, 4);
+    assert_eq!(recovered.last.index, 4);
 }

@@ -40,9 +40,9 @@ fn flip(path: &Path, offset: u64) {
 fn filled(directory: &Path) -> Running {
     let (mut running, _) = open(directory, small());
     running.append(vec![Record::Promise { epoch: epoch(3) }]);
-    running.append((1..=60).map(|version| sized_entry(1, version, 100)).collect());
+    running.append((1..=60).map(|index| sized_entry(1, index, 100)).collect());
     running.append(vec![entry(2, 40), sized_entry(2, 41, 11 << 10), entry(3, 42)]);
-    running.append((43..=60).map(|version| sized_entry(3, version, 300)).collect());
+    running.append((43..=60).map(|index| sized_entry(3, index, 300)).collect());
     running
 }
 

@@ -6,7 +6,7 @@ mod users;
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 
 use super::catalog::{Catalog, CatalogChange};
 use super::log::Change;
@@ -44,7 +44,7 @@ enum Stage {
     /// that the change is committed.
     Marker(u64),
     /// Followers lack this version, which includes the marker.
-    Followers { version: Version, deadline_ms: u64 },
+    Followers { version: LogIndex, deadline_ms: u64 },
 }
 
 impl Access {
@@ -97,7 +97,7 @@ impl Core {
             }
             Stage::Marker(_) => {
                 let deadline_ms = self.now.monotonic_ms + PROPAGATION_TIMEOUT_MS;
-                self.next_stage(Stage::Followers { version: self.state.applied.version, deadline_ms })
+                self.next_stage(Stage::Followers { version: self.state.applied.index, deadline_ms })
             }
             Stage::Followers { version, deadline_ms } => {
                 let behind = self.followers().iter().filter(|follower| follower.matched < version);

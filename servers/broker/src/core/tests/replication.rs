@@ -23,7 +23,7 @@ impl Fixture {
     fn progress(&mut self, behind: u64, live: bool) {
         let follower = |id: u64, behind, live| PeerProgress {
             node: NodeId::new(id << 56),
-            matched: Version::new(self.committed - behind),
+            matched: LogIndex::new(self.committed - behind),
             behind,
             restoring: false,
             heard: Timestamp::from_micros(0),

@@ -16,7 +16,7 @@ use quorumkv_wal as wal;
 use tempfile::TempDir;
 
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_replica::{LogRecord, PersistId};
 
 use super::recover::entry_at;
@@ -89,7 +89,7 @@ fn create(zxid: i64) -> Arc<Txn> {
 
 /// The entry of a transaction, whose version is the zxid.
 fn entry(txn: &Txn) -> Entry<LoggedTxn> {
-    let version = Version::new(txn.zxid.unsigned_abs());
+    let version = LogIndex::new(txn.zxid.unsigned_abs());
     let id = EntryId::new(Epoch::new(1, NodeId::new(9)), version);
     Entry { id, body: Body::Write(LoggedTxn { txn: txn.clone(), origin: None }).into() }
 }
@@ -102,7 +102,7 @@ impl Server {
     }
 
     pub(super) fn first(&self) -> u64 {
-        self.storage.reader().first_version()
+        self.storage.reader().first_index()
     }
 
     /// Creates znodes up to this zxid and waits until they are durable.

@@ -1,15 +1,19 @@
 //! The faults that concern applications: paused processes, full disks, and nodes of an older release.
 
 use quorumkv_protocol::NodeId;
+use quorumkv_protocol::hello::COUNTED_VERSIONS;
 use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_replica::Input;
 
 use super::Workload;
 use crate::kvd::world::{Event, World};
 
-/// The version of a node that has yet to be upgraded. The gate works alike for any version, and the simulator puts it
-/// before transactions, since they are the entries that its workload has most of.
-pub(crate) const OLD_PROTOCOL: u16 = TRANSACTIONS - 1;
+/// The version of a node that cannot read most of the workload's entries.
+pub(crate) const BEFORE_TRANSACTIONS: u16 = TRANSACTIONS - 1;
+
+/// The versions of nodes that have yet to be upgraded. With the second, the whole workload runs before the cluster
+/// counts its versions, and through the changeover.
+pub(crate) const OLD_PROTOCOLS: [u16; 2] = [BEFORE_TRANSACTIONS, COUNTED_VERSIONS - 1];
 
 impl World {
     pub(super) const fn workload(&self) -> Workload {
@@ -18,14 +22,19 @@ impl World {
 
     /// Chooses the release of a node that starts for the first time.
     pub(crate) fn install_release(&mut self, id: NodeId) {
-        if self.plan.workload.is_some_and(|workload| !self.healed && self.chance(workload.old_nodes, 100)) {
-            self.node(id).protocol = OLD_PROTOCOL;
-        }
+        let is_old = self.plan.workload.is_some_and(|it| !self.healed && self.chance(it.old_nodes, 100));
+        let old = OLD_PROTOCOLS[usize::from(self.counts_versions && self.seed % 3 > 0)];
+        self.node(id).protocol = if is_old { old } else { self.newest_protocol() };
+    }
+
+    /// The version of a node that is upgraded.
+    pub(crate) const fn newest_protocol(&self) -> u16 {
+        if self.counts_versions { COUNTED_VERSIONS } else { TRANSACTIONS }
     }
 
     /// The nodes that run the older release, or would if they started.
     pub(crate) fn old_nodes(&self) -> Vec<NodeId> {
-        let old = self.nodes.iter().filter(|(_, node)| node.protocol == OLD_PROTOCOL && !node.gone);
+        let old = self.nodes.iter().filter(|(_, node)| node.protocol < self.newest_protocol() && !node.gone);
         old.map(|(&id, _)| id).collect()
     }
 
@@ -39,7 +48,7 @@ impl World {
                 self.schedule(downtime, Event::Restart(id));
             }
         }
-        self.node(id).protocol = TRANSACTIONS;
+        self.node(id).protocol = self.newest_protocol();
     }
 
     /// Suspends the leader's process, another one, or a host with all nodes and the holders of leases. Clocks run

@@ -185,7 +185,7 @@ impl World {
 
     /// A version that may be compacted, or in the future.
     pub(super) fn recent_version(&mut self) -> Version {
-        Version::new((self.invariants.committed_entries() + 2).saturating_sub(self.rng.u64(0..16)))
+        Version::new((self.invariants.committed_version().get() + 2).saturating_sub(self.rng.u64(0..16)))
     }
 
     pub(super) fn one_of<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {

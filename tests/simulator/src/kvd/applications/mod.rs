@@ -1,4 +1,4 @@
-//! The workload of protocol version 4: transactions, queries, history, leases, watches and users, in clusters of mixed releases.
+//! The workload of applications: transactions, queries, history, leases, watches and users, in clusters of mixed releases.
 //!
 //! Runs with odd seeds have it. Its keys are apart from those of plain writes and reads, whose histories are
 //! checked key by key. Runs with the bit [`WITH_USERS`] in their seed have it too, and only those have users.
@@ -14,22 +14,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
-use kvd_machine::{EvaluationError, query, replay_gets};
+use kvd_machine::{EvaluationError, query, replay_gets, version_seen};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::Actor;
-use quorumkv_protocol::command::Command;
+use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::range::ReadPoint;
 use quorumkv_protocol::transaction::{Path, Transaction};
-use quorumkv_protocol::{ErrorCode, LeaseId, NodeId, Rejection, Version};
+use quorumkv_protocol::{ErrorCode, LeaseId, NodeId, Rejection, RequestId, Version};
 use quorumkv_replica::{Input, Proposal, Reply, Timestamp, Token};
 
 use crate::kvd::invariants::history::Response;
 use crate::kvd::invariants::lifetimes::Moment;
 use crate::kvd::world::{Event, World};
 
-pub(crate) use faults::OLD_PROTOCOL;
+pub(crate) use faults::{BEFORE_TRANSACTIONS, OLD_PROTOCOLS};
 pub(crate) use stalls::Backlog;
 use users::Users;
 pub(crate) use watches::Hub;
@@ -37,6 +37,10 @@ use watches::Watcher;
 
 /// The bit of a seed that gives its run users and rights.
 pub const WITH_USERS: u64 = 1 << 32;
+
+/// The bit of a seed whose cluster never counts its versions, as during an upgrade from release 0.3. The other bits
+/// choose the same plan as without it.
+pub const WITH_GAPS: u64 = 1 << 33;
 
 /// The parameters of the workload. Intervals are means, in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -120,8 +124,10 @@ impl Operation {
 #[derive(Debug)]
 pub(crate) struct Replay {
     node: NodeId,
+    request: RequestId,
     transaction: Transaction,
     path: Path,
+    deleted: u32,
     version: Version,
 }
 
@@ -136,7 +142,7 @@ impl World {
     ) {
         self.attempt_arrives(id, token, &operation);
         let node = &self.nodes[&id];
-        if node.protocol == OLD_PROTOCOL {
+        if node.protocol == BEFORE_TRANSACTIONS {
             return self.client_answered(token, Reply::NotUpgraded { members: vec![id] });
         }
         let input = match operation {
@@ -148,7 +154,7 @@ impl World {
                 Input::Lease { token, query: LeaseQuery::Renew { leases }, actor, deadline }
             }
             Operation::Query(_, ReadPoint::Since(version)) => {
-                let applied = node.process.as_ref().map(|process| process.store.borrow().applied.version);
+                let applied = node.process.as_ref().map(|process| process.store.borrow().version);
                 let reply =
                     if applied >= Some(version) { Reply::Ready } else { Reply::failed(ErrorCode::NotReady) };
                 return self.client_answered(token, reply);
@@ -175,7 +181,7 @@ impl World {
         match (operation, reply) {
             (Operation::Command(Proposal { request, .. }), Reply::Written { outcome, version }) => {
                 self.acknowledged(token, request.request, outcome, version);
-                self.command_executed(&request.command, outcome, version);
+                self.command_executed(request, outcome, version);
                 Some(version)
             }
             (Operation::Command(Proposal { request, .. }), reply) => {
@@ -201,19 +207,26 @@ impl World {
         }
     }
 
-    fn command_executed(&mut self, command: &Command, outcome: Outcome, version: Version) {
-        match (command, outcome) {
+    fn command_executed(&mut self, request: &CommandRequest, outcome: Outcome, version: Version) {
+        match (&request.command, outcome) {
             (_, Outcome::Rejected(Rejection::LeaseNotFound(lease))) => {
                 self.applications.leases.retain(|held| held.id != lease);
             }
             (Command::Grant { lease, .. }, Outcome::Executed { .. }) => {
                 self.invariants.lifetimes.grant_answered(*lease);
             }
-            (Command::Transaction(transaction), Outcome::Executed { path, .. }) => {
+            (Command::Transaction(transaction), Outcome::Executed { path, deleted }) => {
                 self.summary.transactions += 1;
                 let nodes = self.running();
                 if let Some(node) = self.pick(&nodes).filter(|_| transaction.has_gets()) {
-                    let replay = Replay { node, transaction: transaction.clone(), path, version };
+                    let replay = Replay {
+                        node,
+                        request: request.request,
+                        transaction: transaction.clone(),
+                        path,
+                        deleted,
+                        version,
+                    };
                     let delay = self.rng.u64(0..100_000);
                     self.schedule(delay, Event::Replay(Box::new(replay)));
                 }
@@ -223,12 +236,13 @@ impl World {
     }
 
     /// Executes the gets of a transaction, if the node has the version before it.
-    pub(crate) fn replay(&mut self, Replay { node, transaction, path, version }: Replay) {
+    pub(crate) fn replay(&mut self, Replay { node, request, transaction, path, deleted, version }: Replay) {
         let Some(process) = &self.nodes[&node].process else { return };
         let store = process.store.borrow();
-        let before = store.at(mutant!(GetsReadAfterEntry => version, else version.previous()));
+        let seen = version_seen(&transaction, path, deleted, version);
+        let before = store.at(mutant!(GetsReadAfterEntry => version, else seen));
         if let Some(Ok(reads)) = before.map(|before| replay_gets(&transaction, path, version, &before)) {
-            self.invariants.serial.check_reads(version, &reads);
+            self.invariants.serial.check_reads(request, &reads);
             self.summary.replays += 1;
         }
     }
@@ -242,7 +256,7 @@ impl World {
         point: ReadPoint,
     ) -> Version {
         let store = self.nodes[&id].process.as_ref().expect("it just answered").store.borrow();
-        let (applied, has_history) = (store.applied.version, store.settings.history.is_some());
+        let (applied, has_history) = (store.version, store.settings.history.is_some());
         let at = if let ReadPoint::At(version) = point { version } else { applied };
         if !matches!(point, ReadPoint::Since(_)) {
             self.clients.history.ends(token, Response::Scanned { at: applied });

@@ -171,7 +171,7 @@ impl World {
         let node = &self.nodes[&id];
         let store = node.process.as_ref()?.store.borrow();
         let entries = node.disk.written.entries.iter().rev();
-        let mut unapplied = entries.take_while(|entry| entry.id.version > store.applied.version);
+        let mut unapplied = entries.take_while(|entry| entry.id.index > store.applied.index);
         let has_changes = |entry: &Arc<Entry>| entry.access_changes().next().is_some();
         (!unapplied.any(has_changes)).then(|| (node.disk.written.promise, Arc::clone(&store.access)))
     }

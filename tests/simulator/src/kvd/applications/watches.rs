@@ -43,23 +43,23 @@ pub(super) struct Watcher {
 
 impl Hub {
     pub(crate) fn new(store: &Store, capacity: usize) -> Self {
-        let ring = Ring::new(store.applied.version, store.settings);
+        let ring = Ring::new(store.version, store.settings);
         Self { ring, capacity, router: Router::default(), streams: BTreeMap::new(), woken: BTreeSet::new() }
     }
 
-    /// The last entry that it has.
+    /// The last version that it has.
     pub(crate) fn version(&self) -> Version {
         self.ring.applied()
     }
 
-    /// The state has applied the entries.
-    pub(crate) fn applied(&mut self, entries: &[Arc<Entry>]) {
-        mutant!(EventsBeforeState => if entries[0].id.version <= self.version() { return });
-        self.ring.append(Page::of(entries), self.capacity);
+    /// The state has applied the entries, and has this version after them.
+    pub(crate) fn applied(&mut self, entries: &[Arc<Entry>], version: Version) {
+        mutant!(EventsBeforeState => if version <= self.version() { return });
+        self.ring.append(Page::of(entries, version), self.capacity);
     }
 
     pub(crate) fn installed(&mut self, store: &Store) {
-        self.ring.reset(store.applied.version, store.settings);
+        self.ring.reset(store.version, store.settings);
     }
 
     fn route(&mut self) {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{LogIndex, NodeId};
 use quorumkv_replica::Timestamp;
 
 use crate::kvd::node::{Node, Process};
@@ -11,18 +11,18 @@ use crate::kvd::node::{Node, Process};
 /// The commits that each node has not confirmed yet, with their times on its own clock.
 #[derive(Default)]
 pub(crate) struct Ages {
-    committed: Version,
-    unconfirmed: BTreeMap<NodeId, VecDeque<(Timestamp, Version)>>,
+    committed: LogIndex,
+    unconfirmed: BTreeMap<NodeId, VecDeque<(Timestamp, LogIndex)>>,
 }
 
 impl Ages {
-    pub(crate) fn committed(&mut self, version: Version, now: u64, nodes: &BTreeMap<NodeId, Node>) {
-        if version <= self.committed {
+    pub(crate) fn committed(&mut self, index: LogIndex, now: u64, nodes: &BTreeMap<NodeId, Node>) {
+        if index <= self.committed {
             return;
         }
-        self.committed = version;
+        self.committed = index;
         for (&id, node) in nodes.iter().filter(|(_, node)| !node.gone) {
-            self.unconfirmed.entry(id).or_default().push_back((node.clock.read(now), version));
+            self.unconfirmed.entry(id).or_default().push_back((node.clock.read(now), index));
         }
     }
 
@@ -32,12 +32,9 @@ impl Ages {
         else {
             return;
         };
-        let applied = process.store.borrow().applied.version;
-        while let Some((at, version)) = commits.pop_front_if(|(at, _)| *at < confirmed) {
-            assert!(
-                version <= applied,
-                "{id} is up to date at {confirmed:?} without version {version} of {at:?}"
-            );
+        let applied = process.store.borrow().applied.index;
+        while let Some((at, index)) = commits.pop_front_if(|(at, _)| *at < confirmed) {
+            assert!(index <= applied, "{id} is up to date at {confirmed:?} without index {index} of {at:?}");
         }
     }
 }

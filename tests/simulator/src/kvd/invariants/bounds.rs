@@ -27,7 +27,7 @@ pub(super) fn check(id: NodeId, process: &Process, log: &Image, settings: &Setti
     if load.log_bytes > most {
         // Each leader that is deposed before it commits anything leaves one opening entry.
         let applied = process.replica.status().applied;
-        let opens = log.entries.iter().rev().take_while(|entry| entry.id.version > applied);
+        let opens = log.entries.iter().rev().take_while(|entry| entry.id.index > applied);
         let openings = opens.filter(|entry| matches!(*entry.body, Body::Open)).count() * OPENING;
         let most = most + openings;
         assert!(load.log_bytes <= most, "{id} keeps too much of its log in memory: {load:?}, at most {most}");

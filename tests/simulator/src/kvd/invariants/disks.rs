@@ -72,7 +72,7 @@ impl Disks {
             && promise == Some(status.promise)
             && self.leader_heard.is_some_and(|heard| now.since(heard) < settings.quorum_silence / 2);
         // The base of an installed snapshot needs no sync.
-        let durable = node.disk.synced.last().version.max(node.disk.written.base.version);
+        let durable = node.disk.synced.last().index.max(node.disk.written.base.index);
         let resets_log = log.iter().any(|record| matches!(record, LogRecord::Base(_)));
         if !is_steady || resets_log || durable >= status.committed {
             self.synced = now;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::peer::{AppendReply, PeerMessage, PropagateReply, VoteReply};
-use quorumkv_protocol::{EntryId, NodeId, Version};
+use quorumkv_protocol::{EntryId, LogIndex, NodeId};
 use quorumkv_replica::Outgoing;
 
 use crate::kvd::node::Node;
@@ -13,7 +13,7 @@ use crate::kvd::node::Node;
 /// Whether the entry would survive a crash of the node, in its log or its checkpoint.
 fn keeps(node: &Node, id: EntryId) -> bool {
     let log = &node.disk.synced;
-    log.holds(id) || id.version <= log.base.version || id.version <= node.saved.applied.version
+    log.holds(id) || id.index <= log.base.index || id.index <= node.saved.applied.index
 }
 
 /// A committed entry must be durable on a quorum of the configuration that counted the votes. A disk lost
@@ -36,7 +36,7 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         }
         PeerMessage::VoteReply(VoteReply::Write(AppendReply::Accepted { epoch, durable }))
         | PeerMessage::PropagateReply(PropagateReply::Entries(AppendReply::Accepted { epoch, durable })) => {
-            let reaches = |version: Version| version <= log.last().version.max(sender.saved.applied.version);
+            let reaches = |index: LogIndex| index <= log.last().index.max(sender.saved.applied.index);
             // A later leader may have replaced the entry, even in the same batch. It is then in no log of
             // that leader's quorum, so the earlier vote cannot count.
             let is_replaced = log.promise > *epoch;
@@ -47,7 +47,7 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         }
         PeerMessage::ReadSampleReply(reply) => {
             let last = reply.standing.last;
-            let known = keeps(sender, last) || last.version <= reply.standing.committed;
+            let known = keeps(sender, last) || last.index <= reply.standing.committed;
             assert!(known, "{id} shows {last} to a reader and would lose it");
         }
         PeerMessage::Vote(_)

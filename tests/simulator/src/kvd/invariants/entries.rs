@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorumkv_protocol::mutation::Entry;
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, WriteId};
 use quorumkv_replica::LogRecord;
 
 use super::commits::Commits;
@@ -20,24 +20,24 @@ impl Entries {
     pub(super) fn logged(&mut self, id: NodeId, before: &Image, records: &[LogRecord], commits: &Commits) {
         // Accepting an entry implies a promise of its epoch, even if the promise record was lost.
         let (mut last, mut promise) = (before.last(), before.promise.max(before.last().epoch));
-        let check_dropped = |from: Version, by: EntryId, promise: Epoch| {
+        let check_dropped = |from: LogIndex, by: EntryId, promise: Epoch| {
             check_dropped(id, before, from, by, promise, commits);
         };
-        for (index, record) in records.iter().enumerate() {
+        for (place, record) in records.iter().enumerate() {
             match record {
                 LogRecord::Promise(higher) => promise = promise.max(*higher),
                 LogRecord::Base(base) => {
                     promise = promise.max(base.epoch);
-                    check_dropped(base.version.next(), *base, promise);
+                    check_dropped(base.index.next(), *base, promise);
                     last = *base;
                 }
                 LogRecord::Entry(entry) => {
                     promise = promise.max(entry.id.epoch);
-                    if entry.id.version <= last.version {
-                        check_dropped(entry.id.version, entry.id, promise);
+                    if entry.id.index <= last.index {
+                        check_dropped(entry.id.index, entry.id, promise);
                     }
-                    let previous = if entry.id.version <= last.version {
-                        id_at(entry.id.version.previous(), before, &records[..index])
+                    let previous = if entry.id.index <= last.index {
+                        id_at(entry.id.index.previous(), before, &records[..place])
                     } else {
                         last
                     };
@@ -46,6 +46,13 @@ impl Entries {
                 }
             }
         }
+    }
+
+    /// The index of the logged entry that made this change.
+    pub(super) fn index_of(&self, write: WriteId) -> LogIndex {
+        let mut later = self.0.range(EntryId::new(write.epoch, write.version.lowest_index())..);
+        let (id, _) = later.find(|(_, (entry, _))| entry.write_id() == write).expect("it was logged");
+        id.index
     }
 
     fn check(&mut self, id: NodeId, entry: &Arc<Entry>, previous: EntryId) {
@@ -58,25 +65,25 @@ impl Entries {
     }
 }
 
-/// The entry at a version of a log with these records appended. One batch may replace a version several times.
-fn id_at(version: Version, log: &Image, records: &[LogRecord]) -> EntryId {
+/// The entry at an index of a log with these records appended. One batch may replace an index several times.
+fn id_at(index: LogIndex, log: &Image, records: &[LogRecord]) -> EntryId {
     let mut ids = records.iter().filter_map(|record| match record {
         LogRecord::Entry(entry) => Some(entry.id),
         LogRecord::Base(base) => Some(*base),
         LogRecord::Promise(_) => None,
     });
-    ids.rfind(|id| id.version == version).or_else(|| log.id_at(version)).unwrap_or(EntryId::ZERO)
+    ids.rfind(|id| id.index == index).or_else(|| log.id_at(index)).unwrap_or(EntryId::ZERO)
 }
 
-/// The entries from this version on are replaced by another entry or a snapshot. None of them may have been
+/// The entries from this index on are replaced by another entry or a snapshot. None of them may have been
 /// committed in an epoch at or below this node's promise. A later epoch may commit entries that an earlier
 /// leader would replace: its voters reject that leader, and the copies on other nodes were not counted.
-fn check_dropped(id: NodeId, before: &Image, from: Version, by: EntryId, promise: Epoch, commits: &Commits) {
+fn check_dropped(id: NodeId, before: &Image, from: LogIndex, by: EntryId, promise: Epoch, commits: &Commits) {
     let committed = commits.entries().len() as u64;
-    let dropped = before.entries.iter().rev().take_while(|entry| entry.id.version >= from);
-    for entry in dropped.filter(|entry| entry.id.version.get() <= committed && entry.id != by) {
-        let known = commits.entry(entry.id.version).id;
-        let counts = promise >= commits.epoch_of(entry.id.version);
+    let dropped = before.entries.iter().rev().take_while(|entry| entry.id.index >= from);
+    for entry in dropped.filter(|entry| entry.id.index.get() <= committed && entry.id != by) {
+        let known = commits.entry(entry.id.index).id;
+        let counts = promise >= commits.epoch_of(entry.id.index);
         assert!(known != entry.id || !counts, "{id} drops {known}, which is committed, for {by}");
     }
 }

@@ -1,18 +1,19 @@
 //! The answers to clients are linearizable, and agree with the committed log
 //! (docs/design/README.md#guarantees).
 //!
-//! Versions are log positions, so the order is known and only needs checking: a request invoked after a
+//! Versions follow the log, so the order is known and only needs checking: a request invoked after a
 //! version was observed must not observe an earlier one. This takes linear time; a search would be
 //! exponential.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorumkv_protocol::client::{Versioned, Write};
-use quorumkv_protocol::mutation::{Body, Entry, Mutation, Outcome};
+use quorumkv_protocol::mutation::{Body, Mutation, Outcome};
 use quorumkv_protocol::{RequestId, Version};
 use quorumkv_replica::Token;
+
+use super::commits::Commits;
 
 /// All client invocations and responses, in order.
 #[derive(Default)]
@@ -76,7 +77,7 @@ impl History {
     }
 
     /// Checks the history against the committed log.
-    pub(super) fn check(&self, log: &[Arc<Entry>]) {
+    pub(super) fn check(&self, log: &Commits) {
         let timeline = self.check_log(log);
         // A read that begins now must see at least the log up to here.
         let mut bound = Version::ZERO;
@@ -93,11 +94,8 @@ impl History {
                 Event::Completed(token, seen) => {
                     let at = match seen {
                         Response::Written { request, outcome, version } => {
-                            self.check_written(*request, *outcome, *version, log);
-                            assert!(
-                                *version > asked[request],
-                                "{request} came before what was seen before it"
-                            );
+                            let seen = check_written(*request, *outcome, *version, log);
+                            assert!(seen >= asked[request], "{request} came before what was seen before it");
                             *version
                         }
                         Response::Read { key, value: Some(value) } => {
@@ -105,7 +103,10 @@ impl History {
                             value.version
                         }
                         Response::Read { key, value: None } => {
-                            let exists = |version: Version| match &*entry_at(log, version).body {
+                            let exists = |version: Version| match &*log
+                                .entry(log.versions.entry_of(version).expect("a key was deleted"))
+                                .body
+                            {
                                 Body::Write(write) => {
                                     write.completion.is_none_or(|done| asked.contains_key(&done.request))
                                 }
@@ -134,9 +135,9 @@ impl History {
 
     /// Checks that every entry has the outcome that its request must have in the preceding state, and that
     /// none was reported as not applied.
-    fn check_log<'a>(&self, log: &'a [Arc<Entry>]) -> Timeline<'a> {
+    fn check_log<'a>(&self, log: &'a Commits) -> Timeline<'a> {
         let mut timeline: Timeline<'a> = BTreeMap::new();
-        for entry in log {
+        for entry in log.entries() {
             let Body::Write(Mutation { completion: Some(write), effects, .. }) = &*entry.body else {
                 continue;
             };
@@ -161,20 +162,10 @@ impl History {
             assert_eq!(effects.len(), usize::from(outcome == Outcome::Applied), "{}", write.request);
             for effect in effects {
                 assert_eq!((effect.key(), effect.value()), (asked.key(), asked.value()));
-                timeline.entry(effect.key()).or_default().push((entry.id.version, effect.value()));
+                timeline.entry(effect.key()).or_default().push((entry.write_id().version, effect.value()));
             }
         }
         timeline
-    }
-
-    /// An acknowledged write is in the log.
-    fn check_written(&self, request: RequestId, outcome: Outcome, version: Version, log: &[Arc<Entry>]) {
-        assert!(version.get() <= log.len() as u64, "{request} was acknowledged at {version}, and is lost");
-        let entry = entry_at(log, version);
-        let Body::Write(Mutation { completion: Some(write), .. }) = &*entry.body else {
-            panic!("{request}, acknowledged as {entry:?}, is lost")
-        };
-        assert_eq!((write.request, write.outcome), (request, outcome), "what was acknowledged at {version}");
     }
 
     /// Whether the request with this token completed successfully.
@@ -183,8 +174,12 @@ impl History {
     }
 }
 
-fn entry_at(log: &[Arc<Entry>], version: Version) -> &Entry {
-    &log[usize::try_from(version.get() - 1).expect("runs are short")]
+/// An acknowledged write is in the log. Returns the version before it.
+fn check_written(request: RequestId, outcome: Outcome, version: Version, log: &Commits) -> Version {
+    let entry = log.entry_of(request);
+    let logged = (entry.completion().map(|done| done.outcome), log.versions.after(entry.id.index));
+    assert_eq!(logged, (Some(outcome), version), "what was acknowledged for {request}");
+    log.versions.after(entry.id.index.previous())
 }
 
 /// Asserts that a read invoked after `bound` was observed may return this value.

@@ -12,6 +12,6 @@ pub(super) fn check_holds_all(id: NodeId, epoch: Epoch, node: &Node, commits: &C
     let Some(last) = before.map(|entry| entry.id) else { return };
     // Logs with one entry in common are equal up to it.
     let log = &node.disk.written;
-    let holds = log.holds(last) || last.version <= log.base.version;
+    let holds = log.holds(last) || last.index <= log.base.index;
     assert!(holds, "{id} leads {epoch} and lacks {last}, which is committed");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::mutation::{Control, Entry};
-use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LeaseId, LogIndex, NodeId};
 use quorumkv_replica::Timestamp;
 
 use super::attachments::ended_by;
@@ -55,8 +55,8 @@ pub(crate) struct Lifetimes {
 struct Lifetime {
     ttl: Duration,
     requested: Moment,
-    granted: Option<Version>,
-    ended: Option<Version>,
+    granted: Option<LogIndex>,
+    ended: Option<LogIndex>,
     /// When the last grant or renewal that was answered was sent.
     promised: Option<Moment>,
     expired: Option<Moment>,
@@ -77,8 +77,7 @@ impl Lifetimes {
 
     pub(crate) fn renewal_answered(&mut self, id: LeaseId, sent: Moment, is_live: bool) {
         let lease = self.lease(id);
-        let preceded =
-            |version: Option<Version>| version.is_some_and(|version| version <= sent.committed.version);
+        let preceded = |index: Option<LogIndex>| index.is_some_and(|index| index <= sent.committed.index);
         if is_live {
             assert!(lease.granted.is_some(), "lease {id} is renewed before its grant is committed");
             assert!(!preceded(lease.ended), "lease {id} is renewed after its end");
@@ -126,14 +125,14 @@ impl Lifetimes {
     pub(super) fn commit(&mut self, entry: &Entry) -> bool {
         for control in entry.controls() {
             if let Control::PutLease(Lease { id, phase: LeasePhase::Fresh, .. }) = *control {
-                self.lease(id).granted.get_or_insert(entry.id.version);
+                self.lease(id).granted.get_or_insert(entry.id.index);
             }
         }
         self.logged.remove(&entry.id);
         let expired = self.expiries.remove(&entry.id);
         let Some(id) = ended_by(entry).filter(|id| self.leases[id].ended.is_none()) else { return false };
         let lease = self.lease(id);
-        (lease.ended, lease.expired) = (Some(entry.id.version), expired);
+        (lease.ended, lease.expired) = (Some(entry.id.index), expired);
         lease.check(id);
         expired.is_some()
     }

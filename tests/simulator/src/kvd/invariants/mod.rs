@@ -22,6 +22,7 @@ pub(crate) mod rights;
 mod serial;
 mod states;
 mod upgrades;
+mod versions;
 pub(crate) mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,7 @@ use quorumkv_protocol::client::{Evidence, Versioned};
 use quorumkv_protocol::membership::{ChangeRequest, Configuration};
 use quorumkv_protocol::mutation::{Entry, Mutation};
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
-use quorumkv_protocol::{EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, RequestId, Version};
 use quorumkv_replica::{Input, LogRecord, Outgoing, Settings, Timestamp};
 
 use crate::kvd::node::{Node, Process};
@@ -108,13 +109,14 @@ impl Invariants {
 
     /// Passes the newly committed entries to the invariants of applications.
     pub(crate) fn execute_committed(&mut self, now: Moment, summary: &mut Summary) {
-        while self.serial.version() < now.committed.version {
-            let (entry, before) = (self.commits.entry(self.serial.version().next()), self.serial.settings());
+        while self.serial.executed() < now.committed.index {
+            let (entry, before) = (self.commits.entry(self.serial.executed().next()), self.serial.settings());
+            let versions = [self.serial.version(), self.commits.versions.after(entry.id.index)];
             attachments::check(entry, &self.serial);
-            self.serial.commit(entry);
+            self.serial.commit(entry, versions[1]);
             summary.expiries += u64::from(self.lifetimes.commit(entry));
             let settings = [before, self.serial.settings()];
-            summary.compactions += u64::from(self.retention.commit(entry, settings, now.elapsed));
+            summary.compactions += u64::from(self.retention.commit(entry, versions, settings, now.elapsed));
         }
     }
 
@@ -213,7 +215,7 @@ impl Invariants {
 
     /// A read was answered.
     pub(crate) fn read(&self, evidence: &Evidence, value: Option<&Versioned>) {
-        reads::check(evidence, value);
+        reads::check(evidence, value, &self.entries, LogIndex::new(self.committed_entries()));
     }
 
     /// A node installed a snapshot.
@@ -284,9 +286,9 @@ impl Invariants {
         assert!(!newest.is_voter(id), "{id} is told that it was removed, and votes by {newest:?}");
     }
 
-    /// A membership change was acknowledged at this version.
-    pub(crate) fn change_acknowledged(&self, request: &ChangeRequest, version: Version) {
-        let configuration = self.commits.entry(version).configuration();
+    /// A membership change was acknowledged.
+    pub(crate) fn change_acknowledged(&self, request: &ChangeRequest) {
+        let configuration = self.commits.entry_of(request.request).configuration();
         let configuration = configuration.expect("a membership change has an unexpected result");
         membership::check_acknowledged(request, configuration);
     }
@@ -302,7 +304,7 @@ impl Invariants {
         self.progress.observe(id, status.committed, &nodes[&id]);
         bounds::check(id, process, &nodes[&id].disk.written, settings);
         assert!(status.applied <= status.committed, "{id} applied more than is committed");
-        assert!(status.committed <= status.last.version, "{id} committed more than it has");
+        assert!(status.committed <= status.last.index, "{id} committed more than it has");
     }
 
     /// Asserts that all members have applied the whole committed log and have the same state.
@@ -313,7 +315,7 @@ impl Invariants {
             assert_eq!(process.replica.load().barriers, 0, "{id} counts barriers that it has answered");
             let store = process.store.borrow();
             assert_eq!(
-                usize::try_from(store.applied.version.get()).ok(),
+                usize::try_from(store.applied.index.get()).ok(),
                 Some(self.commits.entries().len()),
                 "{id} is not up to date"
             );
@@ -322,11 +324,21 @@ impl Invariants {
     }
 
     pub(crate) fn check_history(&self, history: &History) {
-        history.check(self.commits.entries());
+        history.check(&self.commits);
     }
 
     pub(crate) fn committed_entries(&self) -> u64 {
         self.commits.entries().len() as u64
+    }
+
+    /// The version after the last committed entry.
+    pub(crate) fn committed_version(&self) -> Version {
+        self.commits.versions.newest()
+    }
+
+    /// Panics unless the request is committed.
+    pub(crate) fn check_committed(&self, request: RequestId) {
+        self.commits.entry_of(request);
     }
 
     /// Number of completed replacements.

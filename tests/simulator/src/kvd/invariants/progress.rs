@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_protocol::{Epoch, NodeId, Version};
+use quorumkv_protocol::{Epoch, LogIndex, NodeId};
 
 use crate::kvd::node::Node;
 
 /// The high-water marks of each node.
 #[derive(Default)]
 pub(crate) struct Progress {
-    committed: BTreeMap<NodeId, Version>,
-    applied: BTreeMap<NodeId, Version>,
+    committed: BTreeMap<NodeId, LogIndex>,
+    applied: BTreeMap<NodeId, LogIndex>,
     accepted: BTreeMap<NodeId, Epoch>,
 }
 
@@ -21,8 +21,8 @@ impl Progress {
     /// A node has started, and has lost its volatile commit index.
     pub(super) fn started(&mut self, id: NodeId, node: &Node) {
         self.committed.remove(&id);
-        let saved = node.saved.applied.version;
-        let before = self.applied.insert(id, saved).unwrap_or(Version::ZERO);
+        let saved = node.saved.applied.index;
+        let before = self.applied.insert(id, saved).unwrap_or(LogIndex::ZERO);
         assert!(saved >= before, "the saved state of {id} went back from {before} to {saved}");
         self.check_accepted(id, node);
     }
@@ -33,8 +33,8 @@ impl Progress {
         self.accepted.remove(&id);
     }
 
-    pub(super) fn observe(&mut self, id: NodeId, committed: Version, node: &Node) {
-        let before = self.committed.insert(id, committed).unwrap_or(Version::ZERO);
+    pub(super) fn observe(&mut self, id: NodeId, committed: LogIndex, node: &Node) {
+        let before = self.committed.insert(id, committed).unwrap_or(LogIndex::ZERO);
         assert!(committed >= before, "what {id} knows to be committed fell from {before} to {committed}");
         self.check_accepted(id, node);
     }

@@ -4,22 +4,22 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorumkv_protocol::Version;
 use quorumkv_protocol::history::{self, ClusterSettings};
 use quorumkv_protocol::mutation::Entry;
+use quorumkv_protocol::{LogIndex, Version};
 
 use crate::model::store::EVENT_BYTES;
 
 /// The age and the size of the committed history.
 #[derive(Default)]
 pub(crate) struct Retention {
-    /// When each version was committed, starting with 1.
-    committed: Vec<Duration>,
+    /// The version after each entry, and when that was committed.
+    committed: Vec<(Version, Duration)>,
     /// The version of each event that is not compacted.
     events: VecDeque<Version>,
     compacted: Version,
-    /// The last version that added an event or set another retention.
-    last_change: Version,
+    /// The last entry that added an event or set another retention.
+    last_change: LogIndex,
     /// The size above which the history may be dropped, once a leader has found no quorum with space.
     negligible_bytes: Option<u64>,
 }
@@ -29,41 +29,43 @@ impl Retention {
         self.negligible_bytes = Some(negligible_bytes);
     }
 
-    /// Checks the next entry, given the settings around it. Returns whether the leader compacts on its own.
+    /// Checks the next entry, given the versions and the settings around it. Returns whether the leader compacts on its own.
     pub(super) fn commit(
         &mut self,
         entry: &Entry,
+        [previous, version]: [Version; 2],
         [before, after]: [ClusterSettings; 2],
         now: Duration,
     ) -> bool {
-        self.committed.push(now);
+        self.committed.push((version, now));
         let (at, mark) = (entry.id, after.compacted);
         // An upgrade has an invariant of its own.
         let before = ClusterSettings { protocol: after.protocol, ..before };
         let is_automatic = entry.completion().is_none() && after != before;
         if is_automatic {
             assert_eq!(after, ClusterSettings { compacted: mark, ..before }, "{at} changes the settings");
-            assert!(before.compacted < mark && mark <= at.version, "{at} compacts to {mark}");
+            assert!(before.compacted < mark && mark <= previous.next(), "{at} compacts to {mark}");
             let history::Retention { keep_ms, max_bytes } =
                 before.history.expect("only history is compacted");
-            let written = self.committed[usize::try_from(mark.get() - 1).expect("runs are short")];
+            let written = self.committed.get(self.committed.partition_point(|&(version, _)| version < mark));
+            let written = written.map_or(now, |&(_, time)| time);
             let age = now.saturating_sub(written);
             let is_due = age >= Duration::from_millis(keep_ms) || self.bytes() > max_bytes;
             let frees_space = self.negligible_bytes.is_some_and(|bytes| self.bytes() > bytes);
             assert!(is_due || frees_space, "{at} compacts to {mark}, which is only {age:?} old");
         }
         if after.history.is_some() {
-            self.events.extend(entry.key_effects().iter().map(|_| at.version));
+            self.events.extend(entry.key_effects().iter().map(|_| version));
         }
-        if after.history != before.history || self.events.back() == Some(&at.version) {
-            self.last_change = at.version;
+        if after.history != before.history || (after.history.is_some() && !entry.key_effects().is_empty()) {
+            self.last_change = at.index;
         }
         while self.events.pop_front_if(|version| *version < mark).is_some() {}
         self.compacted = mark;
         is_automatic
     }
 
-    pub(crate) const fn last_change(&self) -> Version {
+    pub(crate) const fn last_change(&self) -> LogIndex {
         self.last_change
     }
 

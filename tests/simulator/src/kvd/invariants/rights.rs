@@ -99,7 +99,7 @@ impl Rows {
                 RowChange::Remove(key) => applied.0.remove(key),
             };
         }
-        let (outcome, rows) = match self.changed(change, entry.id.version) {
+        let (outcome, rows) = match self.changed(change, entry.id.index.as_version()) {
             Ok(rows) => (Outcome::Executed { path: Path::default(), deleted: 0 }, rows),
             Err(reason) => (Outcome::Rejected(reason), self.clone()),
         };

@@ -13,12 +13,12 @@ use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::LeasePhase;
-use quorumkv_protocol::mutation::{Body, Control, Entry, Outcome};
+use quorumkv_protocol::mutation::{Body, Completion, Control, Entry, Outcome};
 use quorumkv_protocol::range::{KeyValue, Order, Projection, RangeOptions, RangeResult, Span};
 use quorumkv_protocol::transaction::{
     Comparison, LeaseUpdate, Operand, Path, Step, Test, Transaction, TransactionResult,
 };
-use quorumkv_protocol::{LeaseId, Rejection, RequestId, Version};
+use quorumkv_protocol::{LeaseId, LogIndex, Rejection, RequestId, Version};
 
 use super::rights::Rows;
 
@@ -30,9 +30,10 @@ pub(super) type Leases = BTreeMap<LeaseId, bool>;
 /// The serial execution of the committed log.
 pub(crate) struct Serial {
     commands: BTreeMap<RequestId, (Command, Actor)>,
-    /// The keys at each version, starting with zero.
-    states: Vec<Rc<Keys>>,
-    reads: BTreeMap<Version, Vec<RangeResult>>,
+    executed: LogIndex,
+    /// The keys from each version on, starting with zero.
+    states: Vec<(Version, Rc<Keys>)>,
+    reads: BTreeMap<RequestId, Vec<RangeResult>>,
     settings: ClusterSettings,
     pub(super) leases: Leases,
     pub(crate) rows: Rows,
@@ -42,7 +43,8 @@ impl Serial {
     pub(super) fn new() -> Self {
         Self {
             commands: BTreeMap::new(),
-            states: vec![Rc::default()],
+            executed: LogIndex::ZERO,
+            states: vec![(Version::ZERO, Rc::default()), (Version::FIRST, Rc::default())],
             reads: BTreeMap::new(),
             settings: ClusterSettings::default(),
             leases: Leases::new(),
@@ -54,13 +56,19 @@ impl Serial {
         self.commands.insert(request, (command, actor));
     }
 
-    /// The last version that was executed.
+    /// The last entry that was executed.
+    pub(super) const fn executed(&self) -> LogIndex {
+        self.executed
+    }
+
+    /// The version after it.
     pub(super) fn version(&self) -> Version {
-        Version::new(self.states.len() as u64 - 1)
+        self.states[self.states.len() - 1].0
     }
 
     pub(super) fn at(&self, version: Version) -> &Keys {
-        &self.states[usize::try_from(version.get()).expect("runs are short")]
+        assert!(version <= self.version(), "version {version} is not committed");
+        &self.states[self.states.partition_point(|&(from, _)| from <= version) - 1].1
     }
 
     pub(crate) fn newest(&self) -> &Keys {
@@ -75,9 +83,9 @@ impl Serial {
         self.leases.keys().next().copied()
     }
 
-    /// Checks the next entry of the committed log, and applies it.
-    pub(super) fn commit(&mut self, entry: &Entry) {
-        let mut keys = Rc::clone(self.states.last().expect("the empty state is there"));
+    /// Checks the next entry of the committed log, after which the state has this version, and applies it.
+    pub(super) fn commit(&mut self, entry: &Entry, version: Version) {
+        let mut keys = Rc::clone(&self.states[self.states.len() - 1].1);
         let mut settings = self.settings;
         if let Body::Write(mutation) = &*entry.body
             && let Some(completion) = mutation.completion
@@ -96,16 +104,17 @@ impl Serial {
             );
             match &command {
                 Command::Access(change) => self.rows.commit(entry, change, completion.outcome),
-                command => self.check_command(entry, command, completion.outcome, &mut settings),
+                command => self.check_command(entry, command, completion, &mut settings),
             }
         }
         for effect in entry.key_effects() {
-            match effect.item(entry.id.version) {
+            match effect.item(version) {
                 Some(item) => Rc::make_mut(&mut keys).insert(item.key.clone(), item),
                 None => Rc::make_mut(&mut keys).remove(effect.key()),
             };
         }
-        self.states.push(keys);
+        self.executed = entry.id.index;
+        self.states.push((version, keys));
         for control in entry.controls() {
             match *control {
                 Control::Settings(logged) => self.settings = logged,
@@ -126,12 +135,13 @@ impl Serial {
         &mut self,
         entry: &Entry,
         command: &Command,
-        logged: Outcome,
+        Completion { request, outcome: logged, .. }: Completion,
         settings: &mut ClusterSettings,
     ) {
-        let version = entry.id.version;
+        let version =
+            if settings.counts_versions() { self.version().next() } else { entry.id.index.as_version() };
         let mut execution = Execution::new(self.newest(), &self.leases, version, settings.history.is_some());
-        execution.compacted = settings.compacted;
+        (execution.newest, execution.compacted) = (self.version(), settings.compacted);
         let turns_history_on = matches!(command, Command::SetHistory(Some(_))) && settings.history.is_none();
         let mark = settings.compacted;
         let outcome = execution.command(command, settings).unwrap_or_else(|reason| {
@@ -144,7 +154,7 @@ impl Serial {
             |control: &Control| matches!(control, Control::Settings(logged) if logged.compacted == mark);
         if turns_history_on
             && entry.controls().iter().any(kept)
-            && self.states.iter().all(|keys| keys.is_empty())
+            && self.states.iter().all(|(_, keys)| keys.is_empty())
         {
             settings.compacted = mark;
         }
@@ -171,12 +181,12 @@ impl Serial {
         }
         assert_eq!(logged, outcome, "the outcome at {version} of {command:?}");
         assert_eq!(effects, changes, "the effects at {version} of {command:?}");
-        self.reads.insert(version, reads);
+        self.reads.insert(request, reads);
     }
 
-    /// A node has replayed the gets of the transaction at this version.
-    pub(crate) fn check_reads(&self, version: Version, reads: &[RangeResult]) {
-        assert_eq!(reads, self.reads[&version], "the reads of the transaction at {version}");
+    /// A node has replayed the gets of a transaction.
+    pub(crate) fn check_reads(&self, request: RequestId, reads: &[RangeResult]) {
+        assert_eq!(reads, self.reads[&request], "the reads of the transaction {request}");
     }
 
     /// A node has executed a transaction that only reads.
@@ -199,7 +209,9 @@ impl Serial {
 struct Execution<'a> {
     before: &'a Keys,
     leases: &'a Leases,
+    /// The version of its changes, and the one before.
     version: Version,
+    newest: Version,
     has_history: bool,
     compacted: Version,
     keys: Keys,
@@ -216,6 +228,7 @@ impl<'a> Execution<'a> {
             before,
             leases,
             version,
+            newest: version.previous(),
             has_history,
             compacted: Version::ZERO,
             keys,
@@ -243,8 +256,8 @@ impl<'a> Execution<'a> {
             }
             Command::SetHistory(history) => (settings.history, settings.compacted) = (history, self.version),
             Command::Compact { .. } if !self.has_history => return Err(Rejection::HistoryOff),
-            Command::Compact { version } if version >= self.version => {
-                return Err(Rejection::FutureVersion { newest: self.version.previous() });
+            Command::Compact { version } if version > self.newest => {
+                return Err(Rejection::FutureVersion { newest: self.newest });
             }
             Command::Compact { version } if version <= settings.compacted => {
                 return Err(Rejection::Compacted { oldest: settings.compacted });
@@ -307,10 +320,10 @@ impl<'a> Execution<'a> {
                 self.put(key, value.as_ref().unwrap_or(&old.value), lease)?;
             }
             Step::RequireVersion { .. } if !self.has_history => return Err(Rejection::HistoryOff),
-            Step::RequireVersion { version } if *version >= self.version => {
-                return Err(Rejection::FutureVersion { newest: self.version.previous() });
+            Step::RequireVersion { version } if *version > self.newest => {
+                return Err(Rejection::FutureVersion { newest: self.newest });
             }
-            Step::RequireVersion { version } if *version < self.compacted => {
+            Step::RequireVersion { version } if *version < self.compacted.min(self.newest) => {
                 return Err(Rejection::Compacted { oldest: self.compacted });
             }
             Step::RequireVersion { .. } => {}

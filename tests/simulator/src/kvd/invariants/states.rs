@@ -1,4 +1,4 @@
-//! States at equal versions have equal checksums, at every step (docs/design/writes.md#replication).
+//! States at equal indexes have equal checksums, at every step (docs/design/writes.md#replication).
 
 use quorumkv_protocol::NodeId;
 
@@ -7,7 +7,7 @@ use crate::model::store::Store;
 
 /// Checks an uncorrupted state after it has applied an entry.
 pub(super) fn check(id: NodeId, store: &Store, commits: &Commits) {
-    let expected = commits.sum_at(store.applied.version);
+    let expected = commits.sum_at(store.applied.index);
     assert_eq!(
         store.sum(),
         expected,

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::mutation::{Effect, Entry, KeyMeta};
+use quorumkv_protocol::mutation::{Body, Effect, Entry, KeyMeta};
 use quorumkv_protocol::peer::{Append, PeerMessage, Propagate, PropagateReply, Vote};
-use quorumkv_protocol::{NodeId, Version};
+use quorumkv_protocol::{LogIndex, NodeId};
 use quorumkv_replica::Outgoing;
 
-use crate::kvd::applications::OLD_PROTOCOL;
+use crate::kvd::applications::{BEFORE_TRANSACTIONS, OLD_PROTOCOLS};
 use crate::kvd::node::Node;
 
-/// The first committed version that older releases cannot read.
+/// For each protocol version, the first committed entry that its release cannot read.
 #[derive(Default)]
-pub(super) struct Upgrades(Option<Version>);
+pub(super) struct Upgrades(BTreeMap<u16, LogIndex>);
 
 impl Upgrades {
     /// Checks the next entry, with the configuration after it.
@@ -24,14 +24,21 @@ impl Upgrades {
         configuration: &Configuration,
         nodes: &BTreeMap<NodeId, Node>,
     ) {
-        let is_old = |node: NodeId| nodes[&node].protocol == OLD_PROTOCOL;
-        if self.0.is_none() && !is_plain(entry) {
-            self.0 = Some(entry.id.version);
-            let old = configuration.members().find(|member| is_old(member.node));
-            assert_eq!(old, None, "a member cannot read {}", entry.id);
-        }
-        if self.0.is_some() && entry.configuration().is_some() {
-            assert_eq!(configuration.count(is_old), 0, "{} has a voter that cannot read the log", entry.id);
+        for protocol in OLD_PROTOCOLS {
+            let is_old = |node: NodeId| nodes[&node].protocol == protocol;
+            if !self.0.contains_key(&protocol) && !can_read(protocol, entry) {
+                self.0.insert(protocol, entry.id.index);
+                let old = configuration.members().find(|member| is_old(member.node));
+                assert_eq!(old, None, "a member cannot read {}", entry.id);
+            }
+            if self.0.contains_key(&protocol) && entry.configuration().is_some() {
+                assert_eq!(
+                    configuration.count(is_old),
+                    0,
+                    "{} has a voter that cannot read the log",
+                    entry.id
+                );
+            }
         }
     }
 
@@ -41,17 +48,18 @@ impl Upgrades {
         Outgoing { to, envelope }: &Outgoing,
         nodes: &BTreeMap<NodeId, Node>,
     ) {
-        if nodes.get(to).is_none_or(|node| node.protocol != OLD_PROTOCOL) {
+        let Some(protocol) = nodes.get(to).map(|node| node.protocol).filter(|it| OLD_PROTOCOLS.contains(it))
+        else {
             return;
-        }
+        };
         let is_readable = match &envelope.body {
             PeerMessage::Vote(Vote::Write(Append { entries, .. }))
             | PeerMessage::Propagate(Propagate::Entries(Append { entries, .. }))
             | PeerMessage::PropagateReply(PropagateReply::Fetched { entries, .. }) => {
-                entries.iter().all(|entry| is_plain(entry))
+                entries.iter().all(|entry| can_read(protocol, entry))
             }
             PeerMessage::PropagateReply(PropagateReply::Chunk { chunk, .. }) => {
-                self.0.is_none_or(|first| chunk.position.snapshot.version < first)
+                self.0.get(&protocol).is_none_or(|&first| chunk.position.snapshot.index < first)
             }
             _ => true,
         };
@@ -59,7 +67,13 @@ impl Upgrades {
     }
 }
 
-/// Whether every release can read the entry.
+/// Whether the release with an old protocol version can read the entry.
+fn can_read(protocol: u16, entry: &Entry) -> bool {
+    let states_version = matches!(&*entry.body, Body::Write(write) if write.version.is_some());
+    !states_version && (protocol > BEFORE_TRANSACTIONS || is_plain(entry))
+}
+
+/// Whether it needs no transactions.
 fn is_plain(entry: &Entry) -> bool {
     let has_meta =
         |effect: &Effect| matches!(effect, Effect::Put { meta, .. } if *meta != KeyMeta::default());

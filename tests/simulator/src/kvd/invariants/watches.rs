@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumkv_protocol::mutation::{Effect, Entry};
 use quorumkv_protocol::watch::{Event, WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
 
@@ -37,7 +38,7 @@ impl Cursor {
 
     /// The node with this state has nothing more to send.
     pub(crate) fn check_caught_up(&self, store: &Store) {
-        let (upto, applied) = (self.upto, store.applied.version);
+        let (upto, applied) = (self.upto, store.version);
         assert!(upto >= Some(applied), "a watch stays at {upto:?}, and its node is at {applied}");
     }
 
@@ -85,10 +86,7 @@ impl Invariants {
     fn advance(&self, cursor: &mut Cursor, upto: Version, store: &Store) -> u64 {
         let after = cursor.upto.filter(|_| cursor.is_created).expect("a watch is created before its events");
         let upto = upto.max(after);
-        assert!(
-            upto == after || upto <= store.applied.version,
-            "a watch is at {upto}, ahead of its node's state"
-        );
+        assert!(upto == after || upto <= store.version, "a watch is at {upto}, ahead of its node's state");
         let complete = cursor.fragment.iter().take_while(|event| event.item.version <= upto).count();
         let received: Vec<Event> = cursor.fragment.drain(..complete).collect();
         let filter = &cursor.filter;
@@ -102,7 +100,8 @@ impl Invariants {
 
     fn events(&self, filter: &WatchFilter, version: Version) -> impl Iterator<Item = Event> {
         let (before, after) = (self.serial.at(version.previous()), self.serial.at(version));
-        let keys = self.commits.entry(version).key_effects().iter().map(|effect| effect.key());
+        let entry = self.commits.versions.entry_of(version).map(|index| self.commits.entry(index));
+        let keys = entry.into_iter().flat_map(Entry::key_effects).map(Effect::key);
         keys.filter(|key| filter.spans.iter().any(|span| span.contains(key))).map(move |key| {
             let event =
                 after.get(key).cloned().map_or_else(|| Event::delete(key.clone(), version), Event::put);

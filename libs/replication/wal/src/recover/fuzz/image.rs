@@ -147,9 +147,9 @@ impl Builder {
             5 | 16 => Record::Promise { epoch: Epoch { counter: 2 + step / 20, node: 1 } },
             // Overwrites the last entry, which a record before this one has made space for.
             11 => Record::Truncate { to: self.before_last().unwrap_or(last) },
-            21 => Record::Base { mark: Mark { epoch, version: last.version + 5 } },
+            21 => Record::Base { mark: Mark { epoch, index: last.index + 5 } },
             _ => {
-                let mark = Mark { epoch: epoch.max(last.epoch), version: last.version + 1 };
+                let mark = Mark { epoch: epoch.max(last.epoch), index: last.index + 1 };
                 let length = [0, 3, 40, 8, 300, 17][usize::try_from(step % 6).expect("small")];
                 Record::Entry { mark, payload: vec![u8::try_from(step % 251).expect("small"); length].into() }
             }
@@ -158,8 +158,8 @@ impl Builder {
 
     /// The mark before the last, if every log that begins with one of the segments has it.
     fn before_last(&self) -> Option<Mark> {
-        let to = self.tails[0].mark(self.tails[0].last.version.checked_sub(1)?)?;
-        self.tails.iter().all(|tail| to.version >= tail.base.version).then_some(to)
+        let to = self.tails[0].mark(self.tails[0].last.index.checked_sub(1)?)?;
+        self.tails.iter().all(|tail| to.index >= tail.base.index).then_some(to)
     }
 }
 

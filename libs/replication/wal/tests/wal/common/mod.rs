@@ -21,19 +21,19 @@ pub(crate) fn epoch(counter: u64) -> Epoch {
     Epoch { counter, node: 7 }
 }
 
-pub(crate) fn mark(counter: u64, version: u64) -> Mark {
-    Mark { epoch: epoch(counter), version }
+pub(crate) fn mark(counter: u64, index: u64) -> Mark {
+    Mark { epoch: epoch(counter), index }
 }
 
-pub(crate) fn entry(counter: u64, version: u64) -> Record {
-    sized_entry(counter, version, 20 + usize::try_from(version % 9).unwrap())
+pub(crate) fn entry(counter: u64, index: u64) -> Record {
+    sized_entry(counter, index, 20 + usize::try_from(index % 9).unwrap())
 }
 
 /// An entry whose payload has no zero byte and encodes its mark.
-pub(crate) fn sized_entry(counter: u64, version: u64, length: usize) -> Record {
-    let text = format!("{counter}/{version} ").into_bytes();
+pub(crate) fn sized_entry(counter: u64, index: u64, length: usize) -> Record {
+    let text = format!("{counter}/{index} ").into_bytes();
     let payload: Vec<u8> = text.iter().copied().cycle().take(length).collect();
-    Record::Entry { mark: mark(counter, version), payload: payload.into() }
+    Record::Entry { mark: mark(counter, index), payload: payload.into() }
 }
 
 pub(crate) fn as_entry(record: &Record) -> Entry {
@@ -104,7 +104,7 @@ impl Running {
 pub(crate) fn read_all(reader: &Reader, max_bytes: u64) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     loop {
-        let from = reader.first_version() + entries.len() as u64;
+        let from = reader.first_index() + entries.len() as u64;
         let more = reader.read(from, max_bytes).expect("entries are readable");
         if more.is_empty() {
             return entries;

@@ -1,6 +1,6 @@
 //! The requests that change and describe users and ACLs.
 
-use quorumkv_protocol::Version;
+use quorumkv_protocol::LogIndex;
 use quorumkv_replica::{PeerProgress, Timestamp};
 
 use super::*;
@@ -148,7 +148,7 @@ pub(super) fn a_removed_user_stays_removed_if_its_name_returns() {
 pub(super) fn a_change_is_answered_when_the_followers_have_applied_it() {
     let mut fixture = Fixture::new();
     let report = |fixture: &mut Fixture, matched| {
-        let (node, matched, heard) = (NodeId::new(2), Version::new(matched), Timestamp::default());
+        let (node, matched, heard) = (NodeId::new(2), LogIndex::new(matched), Timestamp::default());
         let follower =
             PeerProgress { node, matched, behind: 0, restoring: false, heard, live: true, caught_up: true };
         fixture.core.handle(fixture.now, Input::Progress(vec![follower]));

@@ -1,7 +1,7 @@
 //! The cases that the simulator's recoveries do not reach.
 
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId};
 
 use super::*;
 use crate::core::ensemble::{Ensemble, EnsembleConfig, Identity, InitialMember};
@@ -19,7 +19,7 @@ fn server(slot: u8, founders: &[u8], listed: &[u8], epoch: u64, zxid: i64) -> (S
     let node = |slot: u8| NodeId::new(u64::from(slot) << 56);
     let members = founders.iter().map(|&it| InitialMember { node: node(it), address: address(it) }).collect();
     let ensemble = Ensemble { id: ClusterId::new(founders.len() as u64), members };
-    let applied = EntryId::new(Epoch::new(epoch, node(slot)), Version::new(1));
+    let applied = EntryId::new(Epoch::new(epoch, node(slot)), LogIndex::new(1));
     let mut state = State { applied, ..State::first(ensemble.configuration()) };
     let change = Change::SetData { path: "/".into(), data: Some(vec![slot].into()), version: 1 };
     state.tree.apply(&Txn { zxid, session: 0, time_ms: 0, change });
@@ -120,7 +120,7 @@ fn a_logged_write_counts_although_the_persistent_znodes_are_equal() {
     let (own, mut holdings) = server(2, THREE, THREE, 1, 5);
     let successor = successor_of(&server(2, THREE, THREE, 1, 5));
     let txn = Txn { zxid: 6, session: 1, time_ms: 0, change: Change::Delete { path: "/lock".into() } };
-    let id = EntryId::new(holdings.state().applied.epoch, Version::new(2));
+    let id = EntryId::new(holdings.state().applied.epoch, LogIndex::new(2));
     let body = Body::Write(LoggedTxn { txn, origin: Some(Origin { link: 0, ticket: 1 }) }).into();
     holdings.append(&Entry { id, body });
     assert_eq!(verdict((own, holdings), &successor), Verdict::Wait(Obstacle::Superseded(address(1))));
