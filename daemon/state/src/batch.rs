@@ -76,6 +76,8 @@ pub(crate) struct Batch {
     pub(crate) forgotten: Vec<RequestId>,
     pub(crate) horizon: Option<Version>,
     pub(crate) configuration: Option<Configuration>,
+    /// The row of the summary of deletes after these entries, if there is one. It is set when the batch is sealed.
+    pub(crate) deletions: Option<Bytes>,
 }
 
 /// One change of a key.
@@ -145,6 +147,7 @@ impl Batch {
             forgotten: Vec::new(),
             horizon: None,
             configuration: None,
+            deletions: None,
         }
     }
 

@@ -26,6 +26,7 @@ mod access;
 mod background;
 mod batch;
 pub mod conversion;
+mod deletions;
 mod disk_space;
 mod error;
 mod flush;

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, LogIndex, Version};
@@ -158,12 +159,13 @@ impl Recent {
         (!self.oldest().is_empty()).then(|| self.batches().map(|batch| batch.bytes).sum())
     }
 
-    /// Ends the open batch, unless it is empty. `results` are those of its entries. The next one keeps its keys
-    /// sorted if it `is_ordered`.
-    pub(crate) fn seal(&mut self, results: Vec<Row>, is_ordered: bool) {
+    /// Ends the open batch, unless it is empty. `results` are those of its entries, and `deletions` the row after
+    /// them. The next one keeps its keys sorted if it `is_ordered`.
+    pub(crate) fn seal(&mut self, results: Vec<Row>, deletions: Option<Bytes>, is_ordered: bool) {
         if !self.open.is_empty() {
             let next = self.open.successor(is_ordered);
             self.open.results = results;
+            self.open.deletions = deletions;
             let batch = self.replace_open(next);
             self.sealed.push_back((batch, self.complete_from()));
         }

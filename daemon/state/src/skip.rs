@@ -3,6 +3,7 @@
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{EntryId, LogIndex};
 
+use crate::format::{DELETIONS, META};
 use crate::{ApplyError, Fill, PersistError, State};
 
 impl State {
@@ -29,7 +30,12 @@ impl State {
         assert!(index >= applied.index, "index {index} is before {applied}");
         let _writer = self.shared.writer.lock();
         let (store, skipped) = (self.store(), EntryId::new(applied.epoch, index));
-        store.write(store.database().edit(), skipped, store.ledger()).map_err(ApplyError::from)?;
+        // The old cluster may have gone on, with changes that the summary lacks.
+        let mut edit = store.database().edit();
+        if store.deletions().take().is_some() {
+            edit.delete(META, DELETIONS);
+        }
+        store.write(edit, skipped, store.ledger()).map_err(ApplyError::from)?;
         store.continue_after(skipped)?;
         self.persist_stored().map(drop)
     }

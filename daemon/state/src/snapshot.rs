@@ -261,7 +261,7 @@ fn decode_table(keyspace: Keyspace, key: &[u8], value: Bytes) -> Result<(Table, 
                 MetaRow::Configuration(configuration) => configuration.id.index.as_version(),
                 MetaRow::Horizon(version) | MetaRow::Version(version) => *version,
                 MetaRow::Result(row) => row.version.max(row.index.as_version()),
-                MetaRow::Lease(_) | MetaRow::Settings(_) => Version::ZERO,
+                MetaRow::Deletions(_) | MetaRow::Lease(_) | MetaRow::Settings(_) => Version::ZERO,
             };
             (Table::Meta(row), version)
         }

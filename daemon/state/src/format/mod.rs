@@ -10,6 +10,7 @@
 //! | changes | version, index of the effect u32 | length of the replaced [record] u32 (or zero), user's key |
 //! | attached | lease, user's key | nothing |
 //! | meta | `c` | the configuration, as it is in an entry (postcard); absent in a state that was never given one |
+//! | meta | `d` | the [summary of deletes](super::deletions): the requested mark, the version after which it is complete; for each interval two keys with lengths u8, and three versions |
 //! | meta | `h` | the horizon of the request table |
 //! | meta | `l`, lease | TTL, phase u8 (0 fresh, 1 checkpointed, 2 ending), for phase 1 the remaining time |
 //! | meta | `r`, client, sequence | floor, index; 0xff and the version, unless that is the index; outcome u8, actual version (or zero) |
@@ -42,6 +43,8 @@ use quorumkv_protocol::mutation::Outcome;
 use quorumkv_protocol::{ClientId, EntryId, Epoch, LogIndex, NodeId, RequestId, Version, frame};
 use quorumkv_replica::requests::Row;
 
+use crate::deletions::Deletions;
+
 pub(crate) use access::{ACCESS, access_key, access_value, decode_access};
 pub(crate) use control::{
     SETTINGS, attached_key, decode_attached_key, decode_lease, decode_settings, lease_key, lease_value,
@@ -60,7 +63,7 @@ pub(crate) use row::{DataRow, StoredValue};
 pub(crate) const VERSION: u32 = 7;
 
 /// The oldest version whose databases need no conversion. Later ones only allow more in the same rows: version 7 has
-/// users and roles with any name, and counted versions.
+/// users and roles with any name, counted versions, and the summary of deletes.
 pub(crate) const OLDEST_NATIVE_VERSION: u32 = 6;
 
 /// The oldest version that can be [converted](crate::conversion).
@@ -68,6 +71,9 @@ pub(crate) const OLDEST_VERSION: u32 = 2;
 
 /// Key of the configuration.
 pub(crate) const CONFIGURATION: &[u8] = b"c";
+
+/// Key of the summary of deletes.
+pub(crate) const DELETIONS: &[u8] = b"d";
 
 /// Key of the request table's horizon.
 pub(crate) const HORIZON: &[u8] = b"h";
@@ -95,6 +101,7 @@ pub struct Malformed(pub &'static str);
 pub(crate) enum MetaRow {
     Access(Box<AccessRow>),
     Configuration(Configuration),
+    Deletions(Deletions),
     Horizon(Version),
     Lease(Lease),
     Result(Row),
@@ -110,6 +117,9 @@ impl MetaRow {
                 .filter(Configuration::is_sound)
                 .map(Self::Configuration)
                 .ok_or(Malformed("a configuration"));
+        }
+        if key == DELETIONS {
+            return Deletions::decode(value).map(Self::Deletions);
         }
         if key == HORIZON {
             return decode_version(value).map(Self::Horizon);

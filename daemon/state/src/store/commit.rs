@@ -10,6 +10,7 @@ use quorumkv_protocol::{EntryId, LogIndex, Version};
 
 use super::{REQUESTS_INTACT, RowWriter, Store};
 use crate::batch::Batch;
+use crate::deletions::Deletions;
 use crate::error::ApplyError;
 use crate::format::{self, DATA, DataRow, META, PAST};
 use crate::ledger::Ledger;
@@ -23,7 +24,8 @@ impl Store {
         let requests = self.requests.read().expect(REQUESTS_INTACT);
         let before = self.read_recent().open().before.applied.index;
         let results = requests.rows_after(before).collect();
-        self.write_recent().seal(results, self.has_ranges());
+        let deletions = self.deletions().as_ref().map(Deletions::encode);
+        self.write_recent().seal(results, deletions, self.has_ranges());
     }
 
     /// Moves batches into the database until that has the entries up to an index, or all applied ones. After an error,
@@ -71,6 +73,12 @@ impl Store {
                 Some(record) => self.rows.write_through(key, record, address, has_space),
                 None => self.rows.remove(key),
             }
+        }
+        let is_stored = |row: &[u8]| batch.deletions.as_deref() == Some(row);
+        match (before.get(META, format::DELETIONS, Access::CACHED, is_stored)?, &batch.deletions) {
+            (Some(true), _) | (None, None) => {}
+            (_, Some(row)) => out.edit.put(META, format::DELETIONS, row),
+            (Some(false), None) => out.edit.delete(META, format::DELETIONS),
         }
         drop(before);
         history.sort_unstable_by_key(|(id, _)| *id);

@@ -23,6 +23,7 @@ use quorumkv_replica::requests::{RequestStatus, Requests};
 pub(crate) use rows::RowWriter;
 
 use crate::batch::Batch;
+use crate::deletions::Deletions;
 use crate::error::{ApplyError, OpenStateError};
 use crate::format::{self, META, Malformed, MetaRow};
 use crate::leases::LeaseTable;
@@ -57,6 +58,8 @@ pub(crate) struct Store {
     requests: RwLock<Requests>,
     /// Changes while the write lock of `requests` is held.
     leases: RwLock<LeaseTable>,
+    /// Changes while the write locks of `requests` and `recent` are held.
+    deletions: Mutex<Option<Deletions>>,
     /// The users and roles that were found when the database was opened or restored, until the state takes them.
     loaded_access: Mutex<Vec<AccessRow>>,
     /// The size of the history in the database that has not expired.
@@ -113,6 +116,7 @@ impl Store {
             configuration: Mutex::new(Configuration::UNKNOWN),
             requests: RwLock::new(Requests::with_capacity(options.max_results)),
             leases: RwLock::default(),
+            deletions: Mutex::default(),
             loaded_access: Mutex::default(),
             ledger: Mutex::default(),
             last_range: Mutex::default(),
@@ -167,6 +171,10 @@ impl Store {
 
     pub(crate) fn leases(&self) -> RwLockReadGuard<'_, LeaseTable> {
         self.leases.read().expect(RECENT_INTACT)
+    }
+
+    pub(crate) fn deletions(&self) -> MutexGuard<'_, Option<Deletions>> {
+        self.deletions.lock()
     }
 
     /// The users and roles of a database that is about to become the state.
@@ -238,6 +246,7 @@ impl Store {
         let (mut requests, mut recent) = (self.write_requests(), self.write_recent());
         for entry in entries {
             let entry = entry.borrow();
+            Deletions::apply(&mut self.deletions(), entry, recent.settings());
             recent.add(entry, &mut requests);
             for control in entry.controls() {
                 match *control {
@@ -275,6 +284,7 @@ impl Store {
         match row {
             MetaRow::Access(row) => self.loaded_access.lock().push(*row),
             MetaRow::Configuration(configuration) => self.set_configuration(configuration),
+            MetaRow::Deletions(deletions) => *self.deletions() = Some(deletions),
             MetaRow::Horizon(horizon) => self.write_requests().restore_horizon(horizon),
             // It is read with the last applied entry.
             MetaRow::Version(_) => {}

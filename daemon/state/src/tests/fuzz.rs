@@ -68,6 +68,7 @@ fn stored(row: &MetaRow) -> (Vec<u8>, Vec<u8>) {
         MetaRow::Configuration(configuration) => {
             (format::CONFIGURATION.to_vec(), format::configuration_value(configuration).to_vec())
         }
+        MetaRow::Deletions(deletions) => (format::DELETIONS.to_vec(), deletions.encode().to_vec()),
         MetaRow::Horizon(horizon) => (format::HORIZON.to_vec(), horizon.get().to_be_bytes().to_vec()),
         MetaRow::Version(version) => (format::COUNTER.to_vec(), version.get().to_be_bytes().to_vec()),
         MetaRow::Lease(lease) => (format::lease_key(lease.id).to_vec(), format::lease_value(*lease).to_vec()),

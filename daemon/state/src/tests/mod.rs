@@ -11,6 +11,7 @@ mod faults;
 mod fuzz;
 mod golden;
 mod history;
+mod idle;
 mod intercepted;
 mod keys;
 mod lookup;
