@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 
+use super::gzip;
 use crate::status::{Code, Status};
 
 /// A flag for compression, and the length.
@@ -41,6 +42,8 @@ pub fn decode<T: Message + Default>(message: impl Buf) -> Result<T, Status> {
 #[derive(Debug)]
 pub struct Deframer {
     limit: usize,
+    /// The limit for a message after its decompression, if the call names gzip.
+    gzip_limit: Option<usize>,
     buffer: BytesMut,
 }
 
@@ -48,7 +51,18 @@ impl Deframer {
     /// Accepts messages of up to `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { limit, buffer: BytesMut::new() }
+        Self { limit, gzip_limit: None, buffer: BytesMut::new() }
+    }
+
+    /// Also accepts messages that gzip has compressed from up to `limit` bytes.
+    pub(crate) const fn accept_gzip(&mut self, limit: usize) {
+        self.gzip_limit = Some(limit);
+    }
+
+    /// The length that the next message claims to have, if it is compressed and all of it has arrived.
+    pub(crate) fn inflated_length(&self) -> Option<usize> {
+        let (&[1, a, b, c, d], rest) = self.buffer.split_first_chunk()? else { return None };
+        rest.get(..u32::from_be_bytes([a, b, c, d]) as usize).map(gzip::claimed_length)
     }
 
     /// Adds data.
@@ -59,21 +73,35 @@ impl Deframer {
     /// The next message, without its prefix, if all of it has arrived.
     ///
     /// # Errors
-    /// It is compressed, or longer than the limit.
+    /// It is longer than the limit, or cannot be decompressed.
     pub fn pop(&mut self) -> Result<Option<Bytes>, Status> {
         let Some(&[flag, a, b, c, d]) = self.buffer.first_chunk() else { return Ok(None) };
         let length = u32::from_be_bytes([a, b, c, d]) as usize;
-        match flag {
-            _ if length > self.limit => Err(too_long(length, self.limit)),
-            0 if self.buffer.len() - PREFIX_BYTES < length => Ok(None),
-            0 => {
-                self.buffer.advance(PREFIX_BYTES);
-                Ok(Some(take(&mut self.buffer, length)))
-            }
+        let gzip_limit = match flag {
+            _ if length > self.limit => return Err(too_long(length, self.limit)),
+            0 => None,
+            1 if self.gzip_limit.is_some() => self.gzip_limit,
             1 => {
-                Err(Status::new(Code::Internal, "grpc: compressed flag set with identity or empty encoding"))
+                return Err(Status::new(
+                    Code::Internal,
+                    "grpc: compressed flag set with identity or empty encoding",
+                ));
             }
-            _ => Err(Status::new(Code::Internal, format!("grpc: received unexpected payload format {flag}"))),
+            _ => {
+                return Err(Status::new(
+                    Code::Internal,
+                    format!("grpc: received unexpected payload format {flag}"),
+                ));
+            }
+        };
+        if self.buffer.len() - PREFIX_BYTES < length {
+            return Ok(None);
+        }
+        self.buffer.advance(PREFIX_BYTES);
+        let message = take(&mut self.buffer, length);
+        match gzip_limit {
+            Some(limit) if length > 0 => gzip::decompress(&message, limit).map(Some),
+            _ => Ok(Some(message)),
         }
     }
 

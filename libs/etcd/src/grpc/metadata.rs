@@ -13,6 +13,10 @@ pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc
 /// The header with the time that a call may take.
 pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
+/// The header that names the compression of a call's messages, and the only one that is served.
+pub(crate) const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+pub(crate) const GZIP: HeaderValue = HeaderValue::from_static("gzip");
+
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');

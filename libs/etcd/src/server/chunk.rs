@@ -21,6 +21,9 @@ pub(super) const OVERHEAD_BYTES: usize = 320;
 /// A longer message is encoded on another thread, so that it does not hold up the runtime.
 const INLINE_BYTES: usize = 2 << 20;
 
+/// The same for a message that is compressed.
+const INLINE_GZIP_BYTES: usize = 64 << 10;
+
 /// The turns of such messages. Each is in memory twice while it is encoded.
 static ENCODERS: Semaphore = Semaphore::const_new(2);
 
@@ -31,6 +34,8 @@ const MAX_BYTES: usize = i32::MAX as usize - grpc::PREFIX_BYTES;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Encoding {
     Grpc,
+    /// gRPC whose messages may be compressed. As in etcd, the responses are if the requests are.
+    Gzip,
     Json,
 }
 
@@ -112,21 +117,22 @@ impl Encoding {
         length: usize,
         [before, after]: [&'static str; 2],
     ) -> Result<Bytes, Status> {
-        let is_inline = check_length(length)? <= INLINE_BYTES;
+        let is_inline =
+            check_length(length)? <= if self == Self::Gzip { INLINE_GZIP_BYTES } else { INLINE_BYTES };
         let capacity = match self {
-            Self::Grpc => grpc::PREFIX_BYTES + length,
+            Self::Grpc | Self::Gzip => grpc::PREFIX_BYTES + length,
             Self::Json => 2 * length + 128,
         };
         let encode = move |mut buffer: Vec<u8>| {
             match self {
-                Self::Grpc => grpc::encode_into(&mut buffer, &message, length),
+                Self::Grpc | Self::Gzip => grpc::encode_into(&mut buffer, &message, length),
                 Self::Json => {
                     buffer.extend_from_slice(before.as_bytes());
                     message.write_json(&mut buffer);
                     buffer.extend_from_slice(after.as_bytes());
                 }
             }
-            buffer
+            if self == Self::Gzip { grpc::compress(buffer) } else { buffer }
         };
         let mut buffer = if is_inline {
             encode(Vec::with_capacity(capacity))

@@ -46,8 +46,17 @@ pub(super) struct Connection {
 /// A call's place among those of the node.
 pub(super) struct Slot {
     pub(super) connection: Arc<Connection>,
-    /// Whether the node had all the calls that it takes already.
+    /// Whether the node had all the calls of its pool that it takes already.
     pub(super) is_excess: bool,
+    pool: Pool,
+}
+
+/// The kinds of calls that have places of their own, so that none of them starves another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pool {
+    Calls,
+    Streams,
+    Renewals,
 }
 
 impl Connection {
@@ -106,13 +115,28 @@ impl Connection {
 
 impl Slot {
     pub(super) fn new(connection: &Arc<Connection>) -> Self {
-        let is_excess = connection.server.calls.fetch_add(1, Relaxed) >= connection.server.limits.node_calls;
-        Self { connection: Arc::clone(connection), is_excess }
+        Self::in_pool(connection, Pool::Calls)
+    }
+
+    pub(super) fn in_pool(connection: &Arc<Connection>, pool: Pool) -> Self {
+        let (taken, limit) = pool.places(&connection.server);
+        Self { connection: Arc::clone(connection), is_excess: taken.fetch_add(1, Relaxed) >= limit, pool }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.connection.server.calls.fetch_sub(1, Relaxed);
+        self.pool.places(&self.connection.server).0.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Pool {
+    /// How many are taken, and how many there are.
+    const fn places(self, server: &Server) -> (&AtomicUsize, usize) {
+        match self {
+            Self::Calls => (&server.calls, server.limits.node_calls),
+            Self::Streams => (&server.streams, server.limits.node_streams),
+            Self::Renewals => (&server.renewals, server.limits.node_renewals),
+        }
     }
 }

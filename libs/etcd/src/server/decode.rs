@@ -22,6 +22,7 @@ const ELEMENT_BYTES: usize = 2 * size_of::<RequestOp>();
 /// Splits a body into requests, and decodes them.
 #[derive(Debug)]
 pub(super) struct Decoder {
+    encoding: Encoding,
     framing: Framing,
     limits: RequestLimits,
 }
@@ -38,10 +39,31 @@ pub(super) type Decoded<T> = (T, usize);
 impl Decoder {
     pub(super) fn new(encoding: Encoding, limits: RequestLimits) -> Self {
         let framing = match encoding {
-            Encoding::Grpc => Framing::Grpc(Deframer::new(limits.message_bytes())),
+            Encoding::Grpc | Encoding::Gzip => Framing::Grpc(Deframer::new(limits.message_bytes())),
             Encoding::Json => Framing::Json(Splitter::default()),
         };
-        Self { framing, limits }
+        let mut decoder = Self { encoding, framing, limits };
+        decoder.limit_inflation(limits.message_bytes());
+        decoder
+    }
+
+    pub(super) const fn encoding(&self) -> Encoding {
+        self.encoding
+    }
+
+    /// Sets the length to which a compressed message may grow.
+    pub(super) const fn limit_inflation(&mut self, bytes: usize) {
+        if let (Framing::Grpc(deframer), Encoding::Gzip) = (&mut self.framing, self.encoding) {
+            deframer.accept_gzip(bytes);
+        }
+    }
+
+    /// See [`Deframer::inflated_length`].
+    pub(super) fn inflated_length(&self) -> Option<usize> {
+        match &self.framing {
+            Framing::Grpc(deframer) => deframer.inflated_length(),
+            Framing::Json(_) => None,
+        }
     }
 
     pub(super) fn push(&mut self, chunk: &[u8]) {
@@ -52,8 +74,7 @@ impl Decoder {
     }
 
     pub(super) fn clear(&mut self) {
-        let encoding = if matches!(self.framing, Framing::Grpc(_)) { Encoding::Grpc } else { Encoding::Json };
-        *self = Self::new(encoding, self.limits);
+        *self = Self::new(self.encoding, self.limits);
     }
 
     pub(super) fn buffered(&self) -> usize {

@@ -14,14 +14,16 @@ use super::connection::{Connection, Scope, Slot};
 use super::exchange::{Exchange, Metadata, Reply};
 use super::gateway;
 use super::inbox::Body;
-use super::routes::{self, Route};
+use super::routes::{self, CallKind, Route};
+use super::websocket::{self, Upgrade};
 use crate::grpc;
 use crate::login::token::Presented;
 use crate::service::health::Probe;
 use crate::service::refusals;
 use crate::status::{Code, Status};
 
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
+const GATEWAY_API_VERSION: HeaderName = HeaderName::from_static("grpc-metadata-client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-hasleader");
 const TOKEN: HeaderName = HeaderName::from_static("token");
@@ -33,11 +35,13 @@ const QUOTED_CHARS: usize = 200;
 /// Starts to answer a request. The future keeps nothing of the headers.
 pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -> BoxFuture<'static, Reply> {
     let (slot, path) = (Slot::new(connection), head.uri.path());
-    let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(grpc::CONTENT_TYPE.as_bytes());
-    let is_grpc = head.version == Version::HTTP_2 && head.headers.get(CONTENT_TYPE).is_some_and(is_grpc);
+    let is_grpc = is_grpc(head);
     if let Some(status) = connection.peer.refusal() {
-        let encoding = if is_grpc { Encoding::Grpc } else { Encoding::Json };
-        return Box::pin(ready(Reply::error(encoding, status.clone(), slot)));
+        if is_grpc {
+            return Box::pin(ready(Reply::Grpc(Err(status.clone()))));
+        }
+        let (code, body) = (gateway::connection_status(status), gateway::error_body(status));
+        return Box::pin(ready(Reply::http(code, gateway::CONTENT_TYPE, body, slot)));
     }
     let rules = &connection.peer.rules;
     if let Some(code) = rules.refusal(head, is_grpc, connection.peer.is_tls) {
@@ -51,15 +55,21 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
         return Box::pin(probe(head.method.clone(), head.uri.clone(), slot));
     }
     let (encoding, route) = if is_grpc {
-        (Encoding::Grpc, routes::of_grpc(path).ok_or_else(|| unknown_method(path)))
+        (
+            if is_gzip(head) { Encoding::Gzip } else { Encoding::Grpc },
+            routes::of_grpc(path).ok_or_else(|| unknown_method(path)),
+        )
     } else {
         let Some(path) = gateway::method_path(path).filter(|_| rules.has_gateway) else {
             return Box::pin(probe(head.method.clone(), head.uri.clone(), slot));
         };
         match routes::of_gateway(path).map(Ok).or_else(|| refusals::of_gateway(path).map(Err)) {
             Some(route) if head.method == Method::POST => (Encoding::Json, route),
-            Some(_) => return Box::pin(ready(plain(StatusCode::METHOD_NOT_ALLOWED, slot))),
-            None => return Box::pin(ready(plain(StatusCode::NOT_FOUND, slot))),
+            Some(Ok(route)) if route.is_stream() && websocket::is_requested(head) => {
+                (Encoding::Json, Ok(route))
+            }
+            Some(_) => (Encoding::Json, Err(Status::new(Code::Unimplemented, "Method Not Allowed"))),
+            None => (Encoding::Json, Err(Status::new(Code::NotFound, "Not Found"))),
         }
     };
     if origin::is_foreign_to_api(&head.method, &head.headers) && rules.allowed_origin(head).is_none() {
@@ -67,28 +77,64 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
         return Box::pin(ready(Reply::error(encoding, status, slot)));
     }
     match route.and_then(|route: &'static Route| Ok((route, metadata(head, encoding)?))) {
-        Ok((route, metadata)) => (route.start)(Exchange::new(route, metadata, token(head), body, slot)),
+        Ok((route, metadata)) => start(route, metadata, head, body, slot),
         Err(status) => Box::pin(ready(Reply::error(encoding, status, slot))),
     }
 }
 
+/// Whether a request is one of gRPC whose messages may be compressed.
+pub(super) fn is_gzip(head: &Parts) -> bool {
+    head.headers.get(grpc::ENCODING) == Some(&grpc::GZIP) && is_grpc(head)
+}
+
+fn is_grpc(head: &Parts) -> bool {
+    let is_grpc = |value: &HeaderValue| value.as_bytes().starts_with(grpc::CONTENT_TYPE.as_bytes());
+    head.version == Version::HTTP_2 && head.headers.get(CONTENT_TYPE).is_some_and(is_grpc)
+}
+
+fn start(
+    route: &'static Route,
+    metadata: Metadata,
+    head: &Parts,
+    body: Body,
+    slot: Slot,
+) -> BoxFuture<'static, Reply> {
+    let is_json = metadata.encoding == Encoding::Json;
+    let version = head.headers.get(if is_json { GATEWAY_API_VERSION } else { API_VERSION });
+    let requests = &slot.connection.server.traffic.requests;
+    requests.add(version.and_then(|version| version.to_str().ok()), route.is_stream());
+    if !websocket::is_requested(head) {
+        return (route.start)(Exchange::new(route, metadata, token(head), body, slot));
+    }
+    let (token, connection) = (websocket::token(head).or_else(|| token(head)), Arc::clone(&slot.connection));
+    let start = |body| (route.start)(Exchange::new(route, metadata, token, body, slot));
+    Box::pin(ready(match Upgrade::accept(head, route.kind == CallKind::ServerStream, start) {
+        Some(upgrade) => Reply::Upgrade(Box::new(upgrade)),
+        None => plain(StatusCode::BAD_REQUEST, Slot::new(&connection)),
+    }))
+}
+
 fn metadata(head: &Parts, encoding: Encoding) -> Result<Metadata, Status> {
     let text = |value: &HeaderValue| quote(&String::from_utf8_lossy(value.as_bytes()));
-    if let Some(compression) = head.headers.get(ENCODING).filter(|name| *name != "identity") {
+    if let Some(compression) =
+        head.headers.get(grpc::ENCODING).filter(|name| *name != "identity" && encoding == Encoding::Grpc)
+    {
         let message =
             format!("grpc: Decompressor is not installed for grpc-encoding {:?}", text(compression));
         return Err(Status::new(Code::Unimplemented, message));
     }
     let timeout = head.headers.get(grpc::TIMEOUT).map(|value| {
         grpc::parse_timeout(value).ok_or_else(|| match encoding {
-            Encoding::Grpc => Status::new(Code::Internal, format!("malformed grpc-timeout: {}", text(value))),
+            Encoding::Grpc | Encoding::Gzip => {
+                Status::new(Code::Internal, format!("malformed grpc-timeout: {}", text(value)))
+            }
             Encoding::Json => {
                 Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {}", text(value)))
             }
         })
     });
     let has_leader =
-        head.headers.get(if encoding == Encoding::Grpc { HAS_LEADER } else { GATEWAY_HAS_LEADER });
+        head.headers.get(if encoding == Encoding::Json { GATEWAY_HAS_LEADER } else { HAS_LEADER });
     Ok(Metadata {
         encoding,
         timeout: timeout.transpose()?,

@@ -14,6 +14,7 @@ use super::inbox::{Body, Inbox};
 use super::limits::{DEFAULT_TIMEOUT, FOREVER};
 use super::outbox::{Outbox, Outflow};
 use super::routes::Route;
+use super::websocket::Upgrade;
 use crate::call::{Call, Responses};
 use crate::login::token::Presented;
 use crate::login::{Audience, Origin};
@@ -32,6 +33,8 @@ pub(super) enum Reply {
     Http(StatusCode, &'static str, Chunk),
     /// The responses of a stream.
     Stream(Encoding, Outflow),
+    /// The call continues over a WebSocket.
+    Upgrade(Box<Upgrade>),
 }
 
 /// What the headers of a request say about its call.
@@ -62,9 +65,9 @@ pub(super) struct Context {
 impl Reply {
     pub(super) fn error(encoding: Encoding, status: Status, slot: Slot) -> Self {
         match encoding {
-            Encoding::Grpc => Self::Grpc(Err(status)),
+            Encoding::Grpc | Encoding::Gzip => Self::Grpc(Err(status)),
             Encoding::Json => {
-                let (code, body) = (gateway::http_status(status.code), gateway::error_body(&status));
+                let (code, body) = (gateway::http_status(&status), gateway::error_body(&status));
                 Self::http(code, gateway::CONTENT_TYPE, body, slot)
             }
         }
@@ -84,6 +87,7 @@ impl Exchange {
         slot: Slot,
     ) -> Self {
         let (connection, started) = (Arc::clone(&slot.connection), Instant::now());
+        let slot = if route.blocks() { Slot::in_pool(&connection, route.pool()) } else { slot };
         let default = if route.blocks() { FOREVER } else { DEFAULT_TIMEOUT };
         let deadline = started + metadata.timeout.map_or(default, |timeout| timeout.min(FOREVER));
         let origin = Origin::new(Arc::clone(&connection.peer), route.path, route.audience, token);
@@ -131,7 +135,9 @@ impl Exchange {
         let (encoding, charge) = (context.metadata.encoding, context.call.held().take());
         drop(inbox);
         match (context.conclude(encoded), encoding) {
-            (Ok(data), Encoding::Grpc) => Reply::Grpc(Ok(Chunk::of_call(data, slot, charge))),
+            (Ok(data), Encoding::Grpc | Encoding::Gzip) => {
+                Reply::Grpc(Ok(Chunk::of_call(data, slot, charge)))
+            }
             (Ok(data), Encoding::Json) => {
                 Reply::Http(StatusCode::OK, gateway::CONTENT_TYPE, Chunk::of_call(data, slot, charge))
             }
@@ -160,7 +166,8 @@ impl Exchange {
             // The HTTP status tells of a failure before the first message.
             std::future::poll_fn(|cx| outflow.poll_started(cx)).await;
             if let Some(status) = outflow.error() {
-                return Reply::error(encoding, status.clone(), Slot::new(&connection));
+                let (code, body) = (gateway::http_status(status), gateway::stream_refusal(status));
+                return Reply::http(code, gateway::CONTENT_TYPE, body, Slot::new(&connection));
             }
         }
         Reply::Stream(encoding, outflow)

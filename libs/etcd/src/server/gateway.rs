@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::grpc;
 use crate::service::RequestLimits;
@@ -12,6 +12,9 @@ pub(super) const CONTENT_TYPE: &str = "application/json";
 
 /// What surrounds each message of a stream.
 pub(super) const RESULT_LINE: [&str; 2] = ["{\"result\":", "}\n"];
+
+/// The status of a cancelled call. It is in no standard.
+const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// Splits a body into its JSON objects, without parsing them.
 #[derive(Debug, Default)]
@@ -88,37 +91,60 @@ pub(super) fn method_path(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
-/// The body of a call that failed.
+/// The body of a call that failed. etcd 3.6 has dropped the field `error`, which older clients read.
 pub(super) fn error_body(status: &Status) -> Bytes {
     let message = json!(status.message);
     format!(r#"{{"error":{message},"message":{message},"code":{}}}"#, status.code as u8).into()
 }
 
-/// The last line of a stream that failed, with the fields of etcd 3.4 and those of 3.6.
+/// The body of a stream that failed before its first message: the last line of any other, with the fields of a call that
+/// failed. A request that cannot be decoded has started no stream.
+pub(super) fn stream_refusal(status: &Status) -> Bytes {
+    if status.code == Code::InvalidArgument && !status.message.starts_with("etcdserver:") {
+        return error_body(status);
+    }
+    let body = json!({"error": stream_error(status), "message": status.message, "code": status.code as u8});
+    format!("{body}\n").into()
+}
+
+/// The last line of a stream that failed.
 pub(super) fn error_line(status: &Status) -> Bytes {
-    let (code, http) = (status.code as u8, http_status(status.code));
-    let error = json!({
+    format!("{{\"error\":{}}}\n", stream_error(status)).into()
+}
+
+/// It has the fields of etcd 3.5 and those of 3.6.
+fn stream_error(status: &Status) -> Value {
+    let (code, http) = (status.code as u8, http_status(status));
+    json!({
         "code": code,
         "grpc_code": code,
         "http_code": http.as_u16(),
-        "http_status": http.canonical_reason(),
+        "http_status": http.canonical_reason().unwrap_or_default(),
         "message": status.message,
-    });
-    format!("{{\"error\":{error}}}\n").into()
+    })
 }
 
-pub(super) fn http_status(code: Code) -> StatusCode {
-    match code {
+/// The HTTP status for the refusal of a whole connection, which etcd does not have. It tells a client without TLS from one
+/// with a bad request.
+pub(super) fn connection_status(status: &Status) -> StatusCode {
+    if status.code == Code::FailedPrecondition {
+        StatusCode::PRECONDITION_FAILED
+    } else {
+        http_status(status)
+    }
+}
+
+pub(super) fn http_status(status: &Status) -> StatusCode {
+    match status.code {
         Code::Ok => StatusCode::OK,
-        Code::Canceled => StatusCode::REQUEST_TIMEOUT,
-        Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Canceled => StatusCode::from_u16(CLIENT_CLOSED_REQUEST).expect("it has three digits"),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::FailedPrecondition => StatusCode::PRECONDITION_FAILED,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,

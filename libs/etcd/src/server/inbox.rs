@@ -31,9 +31,14 @@ use crate::status::{Code, Status};
 /// The requests of a stream that arrive together reach its handler together, up to about this much memory.
 const BATCH_BYTES: usize = 32 << 10;
 
+/// The consumed bytes that a stream may keep from its connection's window. Most bodies end before.
+pub(super) const UNRELEASED_BYTES: usize = 512;
+
 pub(super) enum Body {
     Http1(Incoming),
     Http2(RecvStream),
+    /// The messages of a WebSocket.
+    Socket(tokio::sync::mpsc::Receiver<Bytes>),
 }
 
 pub(super) struct Inbox {
@@ -49,6 +54,7 @@ pub(super) struct Inbox {
     allowance: usize,
     charge: Option<Charge>,
     turn: Turn,
+    syntax: Syntax,
     /// Runs while the inbox holds memory and nothing is consumed.
     stall: Option<Pin<Box<Sleep>>>,
 }
@@ -57,6 +63,17 @@ pub(super) struct Inbox {
 struct Batch<T> {
     requests: VecDeque<T>,
     _charge: Option<Charge>,
+}
+
+/// What a malformed message does to a stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    /// It fails the call.
+    Strict,
+    /// It ends only the requests, as in etcd's gateway, so that the watches before it continue.
+    Lenient,
+    /// That has happened.
+    Broken,
 }
 
 /// The right to receive a message that is longer than the window.
@@ -77,6 +94,7 @@ impl Inbox {
             allowance: usize::MAX,
             charge: None,
             turn: Turn::None,
+            syntax: Syntax::Strict,
             stall: None,
         }
     }
@@ -84,6 +102,7 @@ impl Inbox {
     /// Refuses a body that is longer than that of a login.
     pub(super) const fn limit_to_login(&mut self) {
         self.allowance = LOGIN_BYTES;
+        self.decoder.limit_inflation(LOGIN_BYTES);
     }
 
     /// Discards a small body without decoding it.
@@ -142,15 +161,17 @@ impl Inbox {
             .await?;
         }
         drop(handler);
+        // Only a connection that is read shows that its client has left.
+        poll_fn(|cx| self.poll_message::<T>(cx, true)).await?;
         std::future::pending().await
     }
 
     /// The requests that have arrived, or `None` at the end of the body.
     fn poll_batch<T: Rpc>(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Batch<T>>, Status>> {
-        let Some(first) = ready!(self.poll_message(cx, false))? else { return Poll::Ready(Ok(None)) };
+        let Some(first) = ready!(self.poll_request(cx))? else { return Poll::Ready(Ok(None)) };
         let mut requests = VecDeque::from([first]);
         while self.decoded < BATCH_BYTES
-            && let Poll::Ready(Some(request)) = self.poll_message(cx, false)?
+            && let Poll::Ready(Some(request)) = self.poll_request(cx)?
         {
             requests.push_back(request);
         }
@@ -165,6 +186,27 @@ impl Inbox {
         Poll::Ready(Ok(Some(Batch { requests, _charge: charge })))
     }
 
+    /// The next request of a stream, or `None` after the last.
+    fn poll_request<T: Rpc>(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<T>, Status>> {
+        if self.syntax == Syntax::Broken {
+            return Poll::Ready(Ok(None));
+        }
+        let next = ready!(self.poll_message(cx, false));
+        match &next {
+            Ok(_) if self.decoder.encoding() == Encoding::Json => self.syntax = Syntax::Lenient,
+            Err(status)
+                if self.syntax == Syntax::Lenient
+                    && status.code == Code::InvalidArgument
+                    && *status != Status::REQUEST_TOO_LARGE =>
+            {
+                self.syntax = Syntax::Broken;
+                return Poll::Ready(Ok(None));
+            }
+            _ => {}
+        }
+        Poll::Ready(next)
+    }
+
     /// The next message, or `None` at the end of the body. With `discard`, all up to there is dropped.
     fn poll_message<T: Rpc>(
         &mut self,
@@ -174,6 +216,10 @@ impl Inbox {
         loop {
             if discard {
                 self.decoder.clear();
+            } else if self.decoder.inflated_length().is_some_and(|length| length >= WINDOW_BYTES / 2)
+                && self.poll_turn(cx).is_pending()
+            {
+                return Poll::Pending;
             } else if let Some((request, bytes)) = self.decoder.pop(self.body.is_none())? {
                 self.decoded += bytes + size_of::<T>();
                 self.count()?;
@@ -190,8 +236,8 @@ impl Inbox {
     /// Ready when data has been added, or the body has just ended.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
         let polled = match &mut self.body {
-            // HTTP/1.1 has no window but that of TCP.
-            Some(Body::Http1(_)) if self.withheld >= WINDOW_BYTES => Poll::Pending,
+            // These have no window but that of TCP.
+            Some(Body::Http1(_) | Body::Socket(_)) if self.withheld >= WINDOW_BYTES => Poll::Pending,
             Some(body) => body.poll_data(cx),
             None => Poll::Pending,
         };
@@ -214,22 +260,29 @@ impl Inbox {
     /// Lets the client replace what was consumed and, in its turn, the part of a long message that has arrived.
     fn open_window(&mut self, cx: &mut Context<'_>) {
         let buffered = self.decoder.buffered();
-        if buffered >= WINDOW_BYTES / 2 && matches!(self.turn, Turn::None) {
-            self.turn = Turn::Awaited(PollSemaphore::new(Arc::clone(&self.connection.large_requests)));
-        }
-        if let Turn::Awaited(turns) = &mut self.turn
-            && let Poll::Ready(Some(_permit)) = turns.poll_acquire(cx)
-        {
-            self.turn = Turn::Held { _permit };
+        if buffered >= WINDOW_BYTES / 2 || matches!(self.turn, Turn::Awaited(_)) {
+            let _ = self.poll_turn(cx);
         }
         let kept = if matches!(self.turn, Turn::Held { .. }) { 0 } else { buffered.min(self.withheld) };
-        // Less is not worth a frame, and most bodies end before.
-        if self.withheld - kept >= WINDOW_BYTES / 4 {
+        if self.withheld - kept >= UNRELEASED_BYTES {
             if let Some(Body::Http2(body)) = &mut self.body {
                 let _ = body.flow_control().release_capacity(self.withheld - kept);
             }
             self.withheld = kept;
         }
+    }
+
+    /// Ready when a long message may be received or decompressed.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if matches!(self.turn, Turn::None) {
+            self.turn = Turn::Awaited(PollSemaphore::new(Arc::clone(&self.connection.large_requests)));
+        }
+        if let Turn::Awaited(turns) = &mut self.turn
+            && let Some(_permit) = ready!(turns.poll_acquire(cx))
+        {
+            self.turn = Turn::Held { _permit };
+        }
+        Poll::Ready(())
     }
 
     fn count(&mut self) -> Result<(), Status> {
@@ -265,6 +318,7 @@ impl Body {
         let canceled = |error: &dyn std::error::Error| Status::new(Code::Canceled, error.to_string());
         match self {
             Self::Http2(body) => body.poll_data(cx).map_err(|error| canceled(&error)),
+            Self::Socket(messages) => messages.poll_recv(cx).map(|next| next.map(Ok)),
             Self::Http1(body) => Pin::new(body)
                 .poll_frame(cx)
                 .map_ok(|frame| frame.into_data().unwrap_or_default())

@@ -46,13 +46,24 @@ pub(super) const FOREVER: Duration = Duration::from_hours(10 * 365 * 24);
 /// How long an HTTP/1.1 connection may take until the headers of its next request are complete.
 pub(super) const IDLE: Duration = Duration::from_mins(10);
 
+/// The longest message from the client of a WebSocket: a watch of a range between two of the longest keys.
+pub(super) const SOCKET_MESSAGE_BYTES: usize = 256 * KIB;
+
+/// The largest response has an eighth of the usable memory, so this gives a stream for each 64 KiB of that.
+const RESPONSE_BYTES_PER_STREAM: usize = 8 * KIB;
+
+/// The most that [`Limits::node_streams`] grows to, which it reaches at 16 GiB.
+const MAX_STREAMS: usize = 1 << 18;
+
 /// The limits that tests lower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// The concurrent streams of a connection. gRPC clients queue further calls.
-    pub(super) connection_calls: u32,
-    /// Further calls get `too many requests`.
+    /// The calls of the node that cannot wait for long. Further ones get `too many requests`.
     pub(super) node_calls: usize,
+    /// The same for those that can: watches, other streams and locks. They take no place from the others.
+    pub(super) node_streams: usize,
+    /// The same for the streams that renew leases.
+    pub(super) node_renewals: usize,
     /// Requests that are being received or executed. Further ones get `too many requests`.
     pub(super) connection_request_bytes: usize,
     pub(super) node_request_bytes: usize,
@@ -71,8 +82,9 @@ pub(super) struct Limits {
 
 impl Limits {
     pub(super) const DEFAULT: Self = Self {
-        connection_calls: 10_000,
         node_calls: 100_000,
+        node_streams: 100_000,
+        node_renewals: 100_000,
         connection_request_bytes: 64 * MIB,
         node_request_bytes: 256 * MIB,
         large_requests: LARGE_REQUESTS,
@@ -83,22 +95,30 @@ impl Limits {
         stall: Duration::from_secs(2),
     };
 
-    /// The default limits, with memory for a few of the largest requests.
-    pub(super) fn for_requests(requests: RequestLimits) -> Self {
+    /// The default limits, with memory for a few of the largest requests, and with as many streams as the node's memory
+    /// allows. The size of its largest response is the measure of that.
+    pub(super) fn for_node(requests: RequestLimits, response_bytes: usize) -> Self {
         let (usual, largest) = (Self::DEFAULT, requests.message_bytes());
         let connection_request_bytes = usual.connection_request_bytes.max(4 * largest);
         Self {
+            node_streams: (response_bytes / RESPONSE_BYTES_PER_STREAM).clamp(usual.node_streams, MAX_STREAMS),
             connection_request_bytes,
             node_request_bytes: usual.node_request_bytes.max(8 * largest),
             large_requests: LARGE_REQUESTS.min(connection_request_bytes / largest),
             ..usual
         }
     }
+
+    /// The concurrent streams of a connection. gRPC clients queue further calls, so one that has only waiting ones
+    /// must not get here.
+    pub(super) fn connection_calls(&self) -> u32 {
+        u32::try_from(self.node_calls + self.node_streams + self.node_renewals).unwrap_or(u32::MAX)
+    }
 }
 
 impl RequestLimits {
     /// etcd's limit for a gRPC message. A longer one is refused by its prefix.
-    pub(super) const fn message_bytes(self) -> usize {
+    pub(crate) const fn message_bytes(self) -> usize {
         self.bytes + 512 * KIB
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A connection is one task, in which all its calls run, so that responses that are ready together leave in one
 //! write. `http1` and `http2` hand each request to `dispatch`, which finds it in `routes` and starts an
-//! `exchange`. Memory is counted from the `inbox` to the moment when a `chunk` is written; `limits` has the bounds.
+//! `exchange`; `websocket` carries one such stream in place of `http1`.
+//! Memory is counted from the `inbox` to the moment when a `chunk` is written; `limits` has the bounds.
 
 mod authority;
 mod chunk;
@@ -20,6 +21,7 @@ mod routes;
 #[cfg(test)]
 mod tests;
 pub(crate) mod transport;
+mod websocket;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -49,6 +51,9 @@ pub struct Server {
     responses: Arc<Budget>,
     /// The calls that are running, or whose responses are not written yet.
     calls: AtomicUsize,
+    /// The same for the other [pools](connection::Pool).
+    streams: AtomicUsize,
+    renewals: AtomicUsize,
 }
 
 type Observer = Box<dyn Fn(&'static str, Code, Duration) + Send + Sync>;
@@ -60,7 +65,7 @@ impl Server {
         service: Arc<Service>,
         observer: impl Fn(&'static str, Code, Duration) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let limits = Limits::for_requests(service.limits);
+        let limits = Limits::for_node(service.limits, service.max_response_bytes());
         Self::with_limits(service, Box::new(observer), limits)
     }
 
@@ -74,6 +79,8 @@ impl Server {
             requests: Budget::new(limits.node_request_bytes),
             responses: Budget::new(limits.node_response_bytes),
             calls: AtomicUsize::new(0),
+            streams: AtomicUsize::new(0),
+            renewals: AtomicUsize::new(0),
             limits,
         })
     }
@@ -118,7 +125,7 @@ impl Server {
         let connection = &Connection::new(self, peer, scope);
         let serve = async {
             match protocol {
-                Protocol::Http1 => http1::serve(connection, transport, stop).await.map_err(|e| e.to_string()),
+                Protocol::Http1 => http1::serve(connection, transport, stop).await,
                 Protocol::Http2 => http2::serve(connection, transport, stop).await.map_err(|e| e.to_string()),
             }
         };

@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 
+use super::connection::Pool;
 use super::exchange::{Exchange, Reply};
 use crate::login::Audience;
 use crate::messages::*;
@@ -25,7 +26,7 @@ pub(super) struct Route {
     pub(super) path: &'static str,
     /// The paths below `/v3/`.
     gateway: &'static [&'static str],
-    kind: CallKind,
+    pub(super) kind: CallKind,
     pub(super) audience: Audience,
     pub(super) start: fn(Exchange) -> BoxFuture<'static, Reply>,
 }
@@ -34,6 +35,19 @@ impl Route {
     /// Whether a call may wait without end.
     pub(super) fn blocks(&self) -> bool {
         self.kind != CallKind::Unary
+    }
+
+    /// Whether it has several responses.
+    pub(super) const fn is_stream(&self) -> bool {
+        matches!(self.kind, CallKind::ServerStream | CallKind::Stream)
+    }
+
+    pub(super) fn pool(&self) -> Pool {
+        match self.kind {
+            CallKind::Unary => Pool::Calls,
+            _ if self.path == LeaseKeepAliveRequest::PATH => Pool::Renewals,
+            _ => Pool::Streams,
+        }
     }
 }
 

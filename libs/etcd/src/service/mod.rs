@@ -61,6 +61,11 @@ impl Service {
         }
     }
 
+    /// See [`Store::max_response_bytes`].
+    pub(crate) fn max_response_bytes(&self) -> usize {
+        self.store.max_response_bytes()
+    }
+
     /// Refuses a call that requires a leader, if this node has been without one for seconds.
     pub(crate) fn check_leader(&self, call: &Call) -> Result<(), Status> {
         let outage = call.requires_leader.then(|| self.events.outage(true).now_or_never()).flatten();

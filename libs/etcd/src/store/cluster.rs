@@ -80,6 +80,8 @@ pub struct PortTraffic {
     pub unhealthy: AtomicU64,
     /// How many streams and blocking calls have begun, by gRPC path.
     pub started: BTreeMap<&'static str, AtomicU64>,
+    /// The calls that have begun, by the version of their client.
+    pub requests: super::ClientRequests,
 }
 
 /// The condition of a node.

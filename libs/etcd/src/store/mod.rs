@@ -1,6 +1,7 @@
 //! The interface between the API and a node, in the terms of the native protocol.
 
 mod accounts;
+mod client_requests;
 mod cluster;
 mod events;
 
@@ -16,6 +17,7 @@ use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 use quorumkv_protocol::{LeaseId, LogIndex, Version};
 
 pub use self::accounts::{Accounts, CurrentRights};
+pub use self::client_requests::ClientRequests;
 pub use self::cluster::{Cluster, ClusterMember, Fault, MemberChange, NodeStatus, PortTraffic, Snapshot};
 pub use self::events::{Events, Feed};
 use crate::status::Status;

@@ -57,7 +57,8 @@ async fn errors_have_etcds_statuses() {
         ("kv/range", r#"{"key":"!"}"#, 400, 3, "key: expected base64"),
         ("kv/range", r#"{"key":"YQ==","revision":999999}"#, 400, 11, future),
         ("kv/put", r#"{"key":"YQ==","lease":5}"#, 404, 5, "etcdserver: requested lease not found"),
-        ("lease/grant", grant, 412, 9, "etcdserver: lease already exists"),
+        ("lease/grant", grant, 400, 9, "etcdserver: lease already exists"),
+        ("kv/nothing", "", 404, 5, "Not Found"),
         ("watch", r#"{"create_req"#, 400, 3, "unexpected EOF"),
     ] {
         assert_eq!(http.post(&format!("/v3/{path}"), body).await, (status, error(code, message)), "{body}");
@@ -69,12 +70,7 @@ async fn errors_have_etcds_statuses() {
         let (found, body) = http.response().await;
         assert_eq!((found, serde_json::from_str(&body).unwrap()), (status, expected));
     }
-    for (start, status) in [
-        ("GET /v3/kv/range", 405),
-        ("POST /version", 405),
-        ("POST /v3/kv/nothing", 404),
-        ("GET /v2/keys", 404),
-    ] {
+    for (start, status) in [("GET /v3/kv/range", 501), ("POST /version", 405), ("GET /v2/keys", 404)] {
         http.send(start, "", "").await;
         assert_eq!(http.response().await.0, status, "{start}");
     }

@@ -32,6 +32,7 @@ async fn the_metrics_follow_calls_peers_and_the_leader() -> Result<()> {
     cluster.etcd_http(leader, "GET", "/health", "").await?;
     for (series, expected) in [
         ("etcd_server_health_success", 1),
+        (r#"etcd_server_client_requests_total{client_api_version="unknown",type="stream"}"#, 1),
         ("etcd_server_has_leader", 1),
         ("etcd_server_is_leader", 1),
         ("etcd_debugging_mvcc_current_revision", header.revision),

@@ -134,6 +134,13 @@ fn add_calls(page: &mut Page, methods: &[MethodCalls], traffic: &PortTraffic) {
         .value(traffic.healthy.load(Relaxed));
     page.counter("etcd_server_health_failures", "Requests for /health that failed")
         .value(traffic.unhealthy.load(Relaxed));
+    page.counter(
+        "etcd_server_client_requests_total",
+        "Calls by the version of the API that their client names",
+    );
+    for (version, kind, count) in traffic.requests.counts() {
+        page.sample(&format!("client_api_version=\"{version}\",type=\"{kind}\""), count);
+    }
     let proposals = methods.iter().filter(|calls| PROPOSALS.contains(&calls.path));
     page.counter("etcd_server_proposals_failed_total", "Writes that ended without a result")
         .value(proposals.flat_map(|calls| UNDECIDED.map(|code| calls.outcomes[code as usize])).sum::<u64>());

@@ -1,9 +1,11 @@
 //! Connections to a store that the tests control, with low limits. The tests with a real node are in `tests/tests/system/etcd`.
 
 mod fuzz;
+mod gzip;
 mod logins;
 mod rig;
 mod streams;
+mod websocket;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -16,7 +18,7 @@ use self::rig::{PREFACE, Rig, frame, get, range_fields, until};
 use super::authority::AuthorityFilter;
 use super::limits::{DEFAULT_TIMEOUT, LARGE_REQUESTS, Limits};
 use crate::grpc;
-use crate::messages::{LeaseKeepAliveRequest, PutRequest, RangeRequest, Rpc};
+use crate::messages::{LeaseKeepAliveRequest, PutRequest, RangeRequest, Rpc, WatchRequest};
 use crate::status::{Code, Status};
 
 const KIB: usize = 1 << 10;
@@ -137,11 +139,22 @@ async fn the_node_refuses_calls_beyond_its_limit() {
     let (mut client, closed) = (rig.connect().await, rig.node.gate.write().await);
     let calls = [(); 2].map(|()| client.call(RANGE, get(1)));
     until(|| rig.node.waiting.load(Relaxed) == 2).await;
-    for path in [RANGE, LeaseKeepAliveRequest::PATH] {
-        assert_eq!(rig.connect().await.call(path, get(1)).await, Err(Status::TOO_MANY_REQUESTS));
-    }
+    assert_eq!(rig.connect().await.call(RANGE, get(1)).await, Err(Status::TOO_MANY_REQUESTS));
     drop(closed);
     assert_eq!(join_all(calls).await, [Ok(()), Ok(())]);
+}
+
+#[tokio::test]
+async fn waiting_streams_take_no_place_from_calls_or_renewals() {
+    let rig = Rig::new(Limits { node_calls: 2, node_streams: 5, node_renewals: 1, ..Limits::DEFAULT });
+    let mut client = rig.connect().await;
+    let _watches = [(); 5].map(|()| client.open(WatchRequest::PATH));
+    assert_eq!(client.call(WatchRequest::PATH, get(1)).await, Err(Status::TOO_MANY_REQUESTS));
+    let (renewals, mut requests) = client.open(LeaseKeepAliveRequest::PATH);
+    assert_eq!(client.call(LeaseKeepAliveRequest::PATH, get(1)).await, Err(Status::TOO_MANY_REQUESTS));
+    assert_eq!(client.call(RANGE, get(1)).await, Ok(()));
+    requests.send_data(bytes::Bytes::new(), true).unwrap();
+    assert_eq!(renewals.await, Ok(()));
 }
 
 #[tokio::test]

@@ -75,6 +75,8 @@ pub(super) struct Client {
     pub(super) writes: Arc<AtomicUsize>,
     /// It is sent with each call. An empty one is none.
     pub(super) token: String,
+    /// The compression that each call names.
+    pub(super) encoding: &'static str,
 }
 
 pub(super) type Outcome = BoxFuture<'static, Result<(), Status>>;
@@ -146,7 +148,7 @@ impl Rig {
         let handshake = h2::client::Builder::new().initial_connection_window_size(1 << 30).handshake(socket);
         let (requests, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
-        Client { requests, served, writes, token: String::new() }
+        Client { requests, served, writes, token: String::new(), encoding: "identity" }
     }
 }
 
@@ -154,6 +156,7 @@ impl Client {
     pub(super) fn open(&mut self, path: &str) -> (Outcome, SendStream<Bytes>) {
         let request = http::Request::post(format!("http://kvd{path}"))
             .header("content-type", grpc::CONTENT_TYPE)
+            .header(grpc::ENCODING, self.encoding)
             .header("token", &self.token);
         let (response, body) = self.requests.clone().send_request(request.body(()).unwrap(), false).unwrap();
         let outcome = async {
