@@ -18,6 +18,9 @@ use crate::status::{Code, Status};
 /// A message ends with the key that reaches this size. Most clients take 4 MiB.
 const CHUNK_BYTES: usize = 1 << 20;
 
+/// As in etcd, the first message has so many keys, and each further one twice as many as the last.
+const FIRST_CHUNK_KEYS: usize = 10;
+
 impl Service {
     /// Each message is read from a view of its own, so a slow client holds none. As in etcd, a compaction of the
     /// revision ends the stream. So does damage to a state that earlier messages came from.
@@ -38,15 +41,19 @@ impl Service {
         let version = past_version(request.revision).unwrap_or(present);
         let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
         let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
-        let mut first_database = None;
+        let (mut first_database, mut most) = (None, FIRST_CHUNK_KEYS);
         loop {
             responses.ready().await;
             let (span, left) = (rest.clone(), limit(&request) - sent);
             let view = self.store.view(call.deadline)?.at(version)?;
             let first_database = *first_database.get_or_insert_with(|| view.database());
             let read = self.read(call, view, Cost::RANGE, move |view, memory| {
-                let (mut kvs, mut bytes) = (Vec::<KeyValue>::new(), 0);
+                let (mut kvs, mut bytes, mut has_more) = (Vec::<KeyValue>::new(), 0, false);
                 Keys::new(view).try_scan(&span, Order::Ascending, projection, |item| {
+                    has_more = kvs.len() == most;
+                    if has_more {
+                        return Ok(ControlFlow::Break(()));
+                    }
                     let item = item.into();
                     bytes += Memory::size_of(&item);
                     memory.take(Memory::size_of(&item))?;
@@ -58,7 +65,7 @@ impl Service {
                 // After the last message, this is the number of keys beyond the limit.
                 Ok(match rest {
                     Some(rest) if kvs.len() == left => (kvs, ControlFlow::Break(view.count(&rest)?)),
-                    Some(rest) if bytes >= CHUNK_BYTES => (kvs, ControlFlow::Continue(rest)),
+                    Some(rest) if has_more || bytes >= CHUNK_BYTES => (kvs, ControlFlow::Continue(rest)),
                     _ => (kvs, ControlFlow::Break(0)),
                 })
             });
@@ -68,7 +75,7 @@ impl Service {
             sent += kvs.len();
             match next {
                 ControlFlow::Continue(next) => {
-                    rest = next;
+                    (rest, most) = (next, most.saturating_mul(2));
                     responses.send(chunk(RangeResponse { kvs, ..RangeResponse::default() })).await?;
                     call.hold(call.charge());
                 }
