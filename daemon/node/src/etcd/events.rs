@@ -1,30 +1,36 @@
 //! The watch hub as etcd's API sees it.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use kvd_watch::Output;
 use quorumkv_etcd::status::Status;
-use quorumkv_etcd::store::{self, Events, Pending};
+use quorumkv_etcd::store::{self, Events, Pending, Store};
+use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::view::revision_at;
+use super::store::NodeStore;
+use super::view::{checked, revision_at};
 use crate::shared::{Node, Unavailable};
 use crate::watch::{Feed, Hub, Outage};
 
 /// How often a stream that stays through an outage looks at the node.
 const OUTAGE_CHECK: Duration = Duration::from_millis(500);
 
+/// How long the check of an old watch waits for a thread.
+const THREAD_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The events of this node.
 pub(super) struct HubEvents {
     pub(super) node: Arc<Node>,
     pub(super) hub: Arc<Hub>,
-    pub(super) horizon: watch::Receiver<Version>,
+    pub(super) store: Arc<NodeStore>,
 }
 
 struct HubFeed {
@@ -37,8 +43,11 @@ impl HubEvents {
     async fn ending_outage(&self, requires_leader: bool) -> Outage {
         loop {
             let outage = self.hub.outage(requires_leader).await;
-            if requires_leader || !matches!(outage, Outage::Node(Unavailable::CutOff) | Outage::Stale) {
-                return outage;
+            match outage {
+                // If this lasts, the node becomes leaderless, which is the error that clients look for.
+                Outage::Node(Unavailable::CutOff) => {}
+                Outage::Stale if !requires_leader => {}
+                _ => return outage,
             }
             sleep(OUTAGE_CHECK).await;
         }
@@ -50,8 +59,28 @@ impl Events for HubEvents {
         Box::new(HubFeed { node: Arc::clone(&self.node), feed: Feed::open(&self.hub) })
     }
 
-    fn horizon(&self) -> watch::Receiver<Version> {
-        self.horizon.clone()
+    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Version>> {
+        let (node, is_key, (done, result)) =
+            (Arc::clone(&self.node), matches!(span, Span::Key(_)), oneshot::channel());
+        let check = move || {
+            let view = node.state().reader();
+            let may_skip = checked(&node, view.database(), view.may_skip_to_mark(&span, after));
+            let before_mark = view.settings().compacted.previous();
+            let _ = done.send(may_skip.map(|may_skip| may_skip.then_some(before_mark)));
+        };
+        Box::pin(async move {
+            if after.next().get() < self.store.late_mark.load(Relaxed) {
+                return Ok(None);
+            }
+            if is_key {
+                check();
+            } else {
+                let started = self.store.spawn_blocking(Box::new(check), Instant::now() + THREAD_TIMEOUT);
+                // Clients resume after this code.
+                started.await.map_err(|_| Status::UNHEALTHY)?;
+            }
+            result.await.map_err(|_| Status::STOPPED)?
+        })
     }
 
     /// All codes are `Unavailable`: clientv3 gives its watches up after most others.
@@ -67,6 +96,10 @@ impl Events for HubEvents {
 impl store::Feed for HubFeed {
     fn revision_at(&self, version: Version) -> Version {
         revision_at(&self.node, version)
+    }
+
+    fn requested_mark(&self) -> Option<Version> {
+        self.node.state().requested_mark()
     }
 
     fn create(

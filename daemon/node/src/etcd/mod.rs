@@ -6,7 +6,7 @@
 //! | `store`, `view` | keys and leases |
 //! | `batcher`, `blocks`, `quorum` | calls that arrive together; their writes; their read barrier |
 //! | `leader_client` | request ids, sending to the leader, retries |
-//! | `events`, `horizon` | watches; when idle ones are told of progress |
+//! | `events` | watches |
 //! | `cluster` | members and status |
 //! | `compaction` | etcd's flags for the history |
 //! | `handshake`, `accounts` | TLS; users and rights |
@@ -18,7 +18,6 @@ mod cluster;
 mod compaction;
 mod events;
 mod handshake;
-mod horizon;
 mod leader_client;
 mod quorum;
 mod store;
@@ -45,7 +44,6 @@ use crate::shared::Node;
 use crate::watch::Hub;
 use accounts::NodeAccounts;
 use compaction::Compactor;
-use horizon::Horizon;
 use store::NodeStore;
 
 /// The pause between attempts to catch up, or to turn history on.
@@ -97,8 +95,11 @@ impl Port {
         let store = Arc::new(NodeStore::new(Arc::clone(node), Arc::clone(hub), forwarder, limits));
         let cluster = Arc::new(cluster::NodeCluster::new(Arc::clone(node), config, Arc::clone(&store)));
         let accounts = Arc::new(NodeAccounts::new(Arc::clone(node), native, mode.is_some()));
-        let horizon = Horizon::spawn(node);
-        let events = Arc::new(events::HubEvents { node: Arc::clone(node), hub: Arc::clone(hub), horizon });
+        let events = Arc::new(events::HubEvents {
+            node: Arc::clone(node),
+            hub: Arc::clone(hub),
+            store: Arc::clone(&store),
+        });
         let service = Arc::new(Service::new(store.clone(), events, cluster, accounts.clone(), limits));
         let metrics = Arc::clone(&node.metrics);
         let server =

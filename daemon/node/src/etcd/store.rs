@@ -1,6 +1,7 @@
 //! The node as the store of etcd's API.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -46,6 +47,8 @@ pub(super) struct NodeStore {
     /// Held by the one request that turns history on.
     enabling_history: Mutex<()>,
     max_response_bytes: usize,
+    /// The highest compaction that a client of this node has asked for after an automatic one. No entry records it.
+    pub(super) late_mark: AtomicU64,
 }
 
 impl NodeStore {
@@ -59,7 +62,16 @@ impl NodeStore {
         let max_response_bytes = affordable.unwrap_or(usize::MAX).max(32 << 20).max(2 * limits.bytes);
         let blocks = Batcher::new(BlockSender(leader.clone()));
         let barriers = Batcher::new(Quorum { node: Arc::clone(&node), hub: Arc::clone(&hub) });
-        Self { node, hub, leader, blocks, barriers, enabling_history: Mutex::default(), max_response_bytes }
+        Self {
+            node,
+            hub,
+            leader,
+            blocks,
+            barriers,
+            enabling_history: Mutex::default(),
+            max_response_bytes,
+            late_mark: AtomicU64::new(0),
+        }
     }
 
     pub(super) fn quorum(&self) -> &Quorum {
@@ -113,6 +125,7 @@ impl NodeStore {
             Err(status) if status == Status::COMPACTED => self.quorum().catch_up(deadline).await?,
             outcome => return outcome,
         }
+        self.late_mark.fetch_max(version.get(), Relaxed);
         if version != state.settings().compacted || !self.hub.request_mark(version) {
             return Err(Status::COMPACTED);
         }

@@ -21,7 +21,7 @@ pub(crate) use self::auth::Guarded;
 pub use self::kv::convert::span;
 use self::kv::counts::Counts;
 pub use self::limits::RequestLimits;
-use self::watch::StalledMemory;
+use self::watch::WatchMemory;
 use crate::call::Call;
 use crate::login::RecentTokens;
 use crate::messages::ResponseHeader;
@@ -36,7 +36,7 @@ pub struct Service {
     cluster: Arc<dyn Cluster>,
     accounts: Arc<dyn Accounts>,
     tokens: RecentTokens,
-    stalled_watches: StalledMemory,
+    watch_memory: WatchMemory,
     pub(crate) limits: RequestLimits,
 }
 
@@ -56,7 +56,7 @@ impl Service {
             accounts,
             counts: Arc::default(),
             tokens: RecentTokens::default(),
-            stalled_watches: StalledMemory::default(),
+            watch_memory: WatchMemory::default(),
             limits,
         }
     }

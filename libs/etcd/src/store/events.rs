@@ -1,9 +1,9 @@
 //! The interface to a node's events, in the terms of the native protocol (docs/design/watches.md).
 
 use futures::future::BoxFuture;
+use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
-use tokio::sync::watch;
 
 use super::Pending;
 use crate::status::Status;
@@ -13,8 +13,9 @@ pub trait Events: Send + Sync {
     /// Opens a feed without watches. Dropping it ends them.
     fn open(&self) -> Box<dyn Feed>;
 
-    /// A revision such that earlier ones may soon be compacted, although no client has asked for that.
-    fn horizon(&self) -> watch::Receiver<Version>;
+    /// The revision after which a watch may begin in place of a compacted one. There is none if a client has asked for
+    /// the compaction, or if a key of the span may have changed in between.
+    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Version>>;
 
     /// Waits until clients have to watch at another node, and returns the status that ends their streams. The lack
     /// of a leader or a majority counts only with `requires_leader`, and is `no leader` only after seconds.
@@ -26,6 +27,11 @@ pub trait Feed: Send {
     /// As [`Store::revision_at`](super::Store::revision_at).
     fn revision_at(&self, version: Version) -> Version {
         version
+    }
+
+    /// The highest revision that was compacted at a client's request, if that is known.
+    fn requested_mark(&self) -> Option<Version> {
+        None
     }
 
     /// Starts a watch whose id is not in use, and returns the version after which its events begin. Without

@@ -117,7 +117,8 @@ async fn a_start_is_inclusive_from_the_compacted_revision_into_the_future() -> R
     client.call(CompactionRequest { revision: deleted, physical: true }).await?;
 
     let mut oldest = Stream::with(&client, WatchCreateRequest { prev_kv: true, ..from(deleted) }).await?;
-    assert!(oldest.expect(&[deleted, later]).await?.iter().all(|event| event.prev_kv.is_some()));
+    let events = oldest.expect(&[deleted, later]).await?;
+    assert_eq!([0, 1].map(|index| events[index].prev_kv.is_some()), [false, true]);
     let mut gone = Stream::with(&client, from(deleted - 1)).await?;
     let canceled = gone.next().await?;
     assert_eq!(revision(&canceled.header), 0);
@@ -146,12 +147,12 @@ async fn only_fragment_splits_a_large_revision() -> Result<()> {
     }
     let deleted = write(&client, vec![DeleteRangeRequest::prefix("key/").into()]).await?;
     let mut outlines = Vec::new();
-    while outlines.len() < 9 {
+    while outlines.len() < 5 {
         let answer = stream.next().await?;
         assert_eq!(revisions_of(&answer.events), vec![deleted; answer.events.len()]);
         outlines.push((answer.watch_id, answer.events.len(), answer.fragment));
     }
-    let fragments = |id| [(id, 2, true), (id, 2, true), (id, 2, true), (id, 1, false)];
+    let fragments = |id| [(id, 5, true), (id, 2, false)];
     assert_eq!(outlines, [&[(0, 7, false)][..], &fragments(1), &fragments(2)].concat());
     Ok(cluster.end().await?)
 }

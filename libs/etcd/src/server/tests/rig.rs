@@ -311,8 +311,8 @@ impl Events for Node {
         self.feed.lock().unwrap().take().unwrap_or_else(|| Box::new(Idle))
     }
 
-    fn horizon(&self) -> watch::Receiver<Version> {
-        watch::channel(Version::ZERO).1
+    fn skip_compacted(&self, _: Span, _: Version) -> Pending<'_, Option<Version>> {
+        Box::pin(async { Ok(None) })
     }
 
     fn outage(&self, _: bool) -> BoxFuture<'_, Status> {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use prost::encoding::message::encoded_len;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::range::KeyValue;
 use quorumkv_protocol::watch::{self as native, EventKind};
@@ -13,8 +14,17 @@ use crate::status::Status;
 /// The id of an answer that concerns no watch, or all.
 pub(super) const NO_WATCH: i64 = -1;
 
-/// The size of an answer. Most clients take 4 MiB.
+/// So many revisions of a batch get an answer each, as etcd sends them to a watch that keeps up. More share answers.
+pub(super) const SEPARATE_REVISIONS: usize = 32;
+
+/// The size of an answer that revisions share in that case. Most clients take 4 MiB.
 const ANSWER_BYTES: usize = 1 << 20;
+
+/// The encoding of an answer besides its events, at most.
+const ENVELOPE_BYTES: usize = 64;
+
+/// The number of the field `events`.
+const EVENTS_TAG: u32 = 11;
 
 /// The bytes that a key is counted as besides itself and its value. It covers its encoding and its memory.
 const ITEM_BYTES: usize = 128;
@@ -26,6 +36,16 @@ pub(super) struct Events {
     pub(super) upto: Version,
     /// A part of the next revision.
     pub(super) partial: Arc<[native::Event]>,
+}
+
+/// How the events of one watch become answers.
+#[derive(Clone, Copy)]
+pub(super) struct Form {
+    pub(super) watch_id: i64,
+    /// The size from which an answer is split into fragments, if the client joins those.
+    pub(super) fragment_bytes: Option<usize>,
+    /// The revision whose events have no previous values, because a client has had those compacted.
+    pub(super) compacted: Option<Version>,
 }
 
 impl Events {
@@ -62,39 +82,68 @@ pub(super) fn compacted(watch_id: i64, oldest: Version) -> WatchResponse {
     WatchResponse { compact_revision: oldest.get().cast_signed(), ..canceled(watch_id, Version::ZERO, "") }
 }
 
-/// The answers with the events of whole revisions. A header has the revision of the answer's last event, or of the
-/// last one among the fragments that a client joins.
-pub(super) fn with_events<'a>(
-    watch_id: i64,
-    events: impl Iterator<Item = &'a native::Event>,
-    may_fragment: bool,
-) -> Vec<WatchResponse> {
-    let (mut answers, mut bytes, mut last) = (Vec::<WatchResponse>::new(), 0, Version::ZERO);
-    // The index of the first answer that the client joins with the last one.
-    let mut joined = 0;
-    for event in events {
-        let (size, is_same_revision) = (event_bytes(event), event.item.version == last);
-        if answers.is_empty() || (bytes + size > ANSWER_BYTES && (may_fragment || !is_same_revision)) {
-            if let Some(full) = answers.last_mut() {
-                full.fragment = is_same_revision;
+impl Form {
+    /// The answers with new events, of whole revisions. Each header has the revision of its answer's last event.
+    pub(super) fn live(self, events: &[&native::Event]) -> Vec<WatchResponse> {
+        let revisions = || events.chunk_by(|a, b| a.item.version == b.item.version);
+        let limit = if revisions().count() <= SEPARATE_REVISIONS { 0 } else { ANSWER_BYTES };
+        let (mut answers, mut start, mut end, mut bytes) = (Vec::new(), 0, 0, 0);
+        for revision in revisions() {
+            let size = revision.iter().copied().map(event_bytes).sum::<usize>();
+            if bytes + size > limit {
+                answers.extend(self.answer(events[start..end].iter().copied(), Version::ZERO));
+                (start, bytes) = (end, 0);
             }
-            if !is_same_revision {
-                set_revision(&mut answers[joined..], last);
-                joined = answers.len();
-            }
-            answers.push(progress(watch_id, Version::ZERO));
-            bytes = 0;
+            (end, bytes) = (end + revision.len(), bytes + size);
         }
-        answers.last_mut().expect("one was added").events.push(translate(event));
-        (bytes, last) = (bytes + size, event.item.version);
+        answers.extend(self.answer(events[start..].iter().copied(), Version::ZERO));
+        answers
     }
-    set_revision(&mut answers[joined..], last);
-    answers
-}
 
-fn set_revision(answers: &mut [WatchResponse], revision: Version) {
-    for answer in answers {
-        answer.header = progress(answer.watch_id, revision).header;
+    /// One answer or its fragments, if there are events. The header has a revision, or that of the last event if that is
+    /// later.
+    pub(super) fn answer<'a>(
+        self,
+        events: impl IntoIterator<Item = &'a native::Event>,
+        mut revision: Version,
+    ) -> Vec<WatchResponse> {
+        let (mut fragments, mut bytes) = (Vec::<Vec<Event>>::new(), 0);
+        for event in events {
+            revision = revision.max(event.item.version);
+            let event = self.translate(event);
+            let size = self.fragment_bytes.map_or(0, |_| encoded_len(EVENTS_TAG, &event));
+            match fragments
+                .last_mut()
+                .filter(|_| self.fragment_bytes.is_none_or(|limit| bytes + size < limit))
+            {
+                Some(fragment) => fragment.push(event),
+                None => {
+                    fragments.push(vec![event]);
+                    bytes = ENVELOPE_BYTES;
+                }
+            }
+            bytes += size;
+        }
+        let count = fragments.len();
+        let answer = |(index, events)| WatchResponse {
+            events,
+            fragment: index + 1 < count,
+            ..progress(self.watch_id, revision)
+        };
+        fragments.into_iter().enumerate().map(answer).collect()
+    }
+
+    fn translate(self, event: &native::Event) -> Event {
+        let kind = match event.kind {
+            EventKind::Put => EventType::Put,
+            EventKind::Delete => EventType::Delete,
+        };
+        let previous = event.previous.as_deref().filter(|_| self.compacted != Some(event.item.version));
+        Event {
+            r#type: kind as i32,
+            kv: Some(event.item.clone().into()),
+            prev_kv: previous.map(|item| item.clone().into()),
+        }
     }
 }
 
@@ -107,17 +156,5 @@ pub(super) fn batch_bytes(response: &native::WatchResponse) -> usize {
     match response {
         native::WatchResponse::Events { events, .. } => events.iter().map(event_bytes).sum(),
         _ => 0,
-    }
-}
-
-fn translate(event: &native::Event) -> Event {
-    let kind = match event.kind {
-        EventKind::Put => EventType::Put,
-        EventKind::Delete => EventType::Delete,
-    };
-    Event {
-        r#type: kind as i32,
-        kv: Some(event.item.clone().into()),
-        prev_kv: event.previous.as_deref().map(|item| item.clone().into()),
     }
 }

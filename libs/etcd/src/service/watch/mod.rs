@@ -1,6 +1,7 @@
 //! The Watch service: joins a stream's requests, the node's events and the client (docs/design/etcd-watches.md).
 
 mod answers;
+mod catch_up;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -28,8 +29,7 @@ use crate::messages::watch_request::RequestUnion;
 use crate::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
 
-/// The interval of `progress_notify`. An idle client resumes from the last revision that it heard, which must not
-/// be compacted by then.
+/// The interval of `progress_notify`, unless the port has another.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of requests that share a read barrier.
@@ -48,8 +48,14 @@ const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// that they can keep it for any time without delaying other calls.
 const STALLED_BYTES: usize = 64 << 20;
 
-/// The memory of a node's stalled watch streams.
-pub(super) struct StalledMemory(Arc<Account>);
+/// The memory for the events that all streams gather while they catch up. Without it, they send shorter answers.
+const GATHERED_BYTES: usize = 64 << 20;
+
+/// The memory of a node's watch streams, besides that for responses.
+pub(super) struct WatchMemory {
+    stalled: Arc<Account>,
+    gathered: Arc<Account>,
+}
 
 /// The sending side of a stream.
 struct Session<'a> {
@@ -59,6 +65,8 @@ struct Session<'a> {
     watches: Watches,
     /// The memory of a revision that is being assembled.
     assembly: Option<Charge>,
+    /// The memory of the events of watches that are catching up.
+    gathering: Option<Charge>,
     unsent: Option<Unsent>,
     served: usize,
     /// The rights with which all watches were last checked, if the client has restricted ones.
@@ -72,9 +80,10 @@ struct Unsent {
     charge: Option<Charge>,
 }
 
-impl Default for StalledMemory {
+impl Default for WatchMemory {
     fn default() -> Self {
-        Self(Account::new(usize::MAX, &Budget::new(STALLED_BYTES)))
+        let account = |bytes| Account::new(usize::MAX, &Budget::new(bytes));
+        Self { stalled: account(STALLED_BYTES), gathered: account(GATHERED_BYTES) }
     }
 }
 
@@ -87,13 +96,14 @@ impl Service {
         requests: &mut Requests<WatchRequest>,
         responses: &mut Responses<WatchResponse>,
     ) -> Result<(), Status> {
-        let watches = Watches::new(self.events.open());
+        let watches = Watches::new(self.events.open(), self.limits.message_bytes());
         let session = Session {
             service: self,
             call,
             responses,
             watches,
             assembly: None,
+            gathering: None,
             unsent: None,
             served: 0,
             checked: None,
@@ -146,54 +156,45 @@ impl Session<'_> {
         let mut clock = interval_at((Instant::now() + interval).into(), interval);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut changes = self.service.changes();
-        let mut horizon = self.service.events.horizon();
-        horizon.mark_unchanged();
-        // Whether a watch may be before the horizon, because it is new or was catching up.
-        let mut may_be_passed = false;
         loop {
-            let (is_ticking, is_between_revisions) =
-                (self.watches.is_notifying() || may_be_passed, self.assembly.is_none());
+            let (is_ticking, is_between_revisions) = (self.watches.is_notifying(), self.assembly.is_none());
             tokio::select! {
                 Some(batch) = queue.recv(), if is_between_revisions => {
                     for request in batch {
                         let answers = self.handle(request)?;
                         self.send(answers).await?;
+                        self.resume_passed().await?;
                     }
-                    may_be_passed = *horizon.borrow() > Version::ZERO;
                     if !is_ticking {
                         clock.reset();
                     }
                 }
                 () = changes.next(), if is_between_revisions => self.review().await?,
                 () = self.watches.ready() => self.send_batch().await?,
-                Ok(()) = horizon.changed(), if is_between_revisions => {
-                    let passed = *horizon.borrow();
-                    may_be_passed = !self.report_before(passed).await?;
-                }
                 _ = clock.tick(), if is_ticking && is_between_revisions => {
                     for id in self.watches.notifying() {
                         let answer = self.watches.notify(id);
                         self.send(answer).await?;
                     }
-                    let passed = *horizon.borrow();
-                    may_be_passed = may_be_passed && !self.report_before(passed).await?;
                 }
             }
             while let Some(answer) = self.watches.requested_progress() {
                 self.send([answer]).await?;
             }
+            if !self.watches.catch_up.settle() {
+                self.gathering = None;
+            }
         }
     }
 
-    /// Reports progress to the watches that would resume from before a revision. Returns whether all have got it.
-    async fn report_before(&mut self, horizon: Version) -> Result<bool, Status> {
-        let mut is_complete = true;
-        for id in self.watches.unheard_since(horizon) {
-            let answer = self.watches.report(id);
-            is_complete &= answer.is_some();
+    /// Continues the watches that a compaction has passed if they lose nothing, and ends the others.
+    async fn resume_passed(&mut self) -> Result<(), Status> {
+        while let Some(passed) = self.watches.next_passed() {
+            let after = self.service.events.skip_compacted(passed.span.clone(), passed.after).await?;
+            let answer = self.watches.resume(&passed, after);
             self.send(answer).await?;
         }
-        Ok(is_complete)
+        Ok(())
     }
 
     fn handle(&mut self, request: RequestUnion) -> Result<Vec<WatchResponse>, Status> {
@@ -242,7 +243,11 @@ impl Session<'_> {
             self.responses.ready().await;
         }
         let batch = self.watches.read().await?;
-        let bytes = self.watches.held_bytes() + batch.iter().map(answers::batch_bytes).sum::<usize>();
+        let batch_bytes = batch.iter().map(answers::batch_bytes).sum::<usize>();
+        let (bytes, present) = (self.watches.held_bytes() + batch_bytes, self.service.present_revision());
+        let (gathering, memory) = (&mut self.gathering, &self.service.watch_memory.gathered);
+        let reserve = |bytes| gathering.get_or_insert_with(|| memory.charge()).try_raise(bytes);
+        self.watches.catch_up.admit(batch_bytes, reserve);
         self.unsent = Some(Unsent { bytes, stalled_at: Instant::now() + STALLED_AFTER, charge: None });
         // The connection may need that memory for the answers.
         self.assembly = None;
@@ -254,16 +259,23 @@ impl Session<'_> {
                     let events = Events::new(events, upto);
                     self.watches.count(&events);
                     for watch in watches {
-                        let answers = self.watches.events(watch, &events);
+                        let answers = self.watches.events(watch, &events, present);
                         self.send(answers).await?;
                     }
                 }
                 native::WatchResponse::Ended { watch, reason: Rejection::Compacted { oldest } } => {
-                    let answer = self.watches.compacted(watch, oldest);
-                    self.send([answer]).await?;
+                    let answers = self.watches.pass(watch, oldest);
+                    self.send(answers).await?;
                 }
                 native::WatchResponse::Ended { .. } => return Err(Status::UNHEALTHY),
                 _ => {}
+            }
+        }
+        self.resume_passed().await?;
+        for id in self.watches.catch_up.ids() {
+            let answers = self.watches.gathered(id);
+            if !answers.is_empty() {
+                self.send(answers).await?;
             }
         }
         let canceled = self.watches.cancel_oversized();
@@ -285,7 +297,7 @@ impl Session<'_> {
         for mut answer in answers {
             if let Some(unsent @ Unsent { charge: None, .. }) = &mut self.unsent
                 && timeout_at(unsent.stalled_at.into(), self.responses.ready()).await.is_err()
-                && !unsent.charge.insert(self.service.stalled_watches.0.charge()).try_raise(unsent.bytes)
+                && !unsent.charge.insert(self.service.watch_memory.stalled.charge()).try_raise(unsent.bytes)
             {
                 return Err(out_of_memory());
             }

@@ -9,7 +9,8 @@ use quorumkv_protocol::range::{KeyValue, Span};
 use quorumkv_protocol::watch::{self as native, WatchFilter, WatchId};
 use quorumkv_protocol::{Limit, Rejection, Version};
 
-use super::answers::{self, Events};
+use super::answers::{self, Events, SEPARATE_REVISIONS};
+use super::catch_up::MAX_REVISIONS;
 use super::watches::{MAX_REVISION_BYTES, Watches};
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse};
@@ -69,7 +70,7 @@ type Outline = (i64, Vec<i64>, bool);
 impl Stream {
     fn new() -> Self {
         let state = Arc::<Mutex<State>>::default();
-        Self { watches: Watches::new(Box::new(Arc::clone(&state))), state }
+        Self { watches: Watches::new(Box::new(Arc::clone(&state)), 1024 * KIB), state }
     }
 
     fn feed(&self) -> MutexGuard<'_, State> {
@@ -105,12 +106,22 @@ impl Stream {
     fn deliver(&mut self, id: u64, events: &[native::Event], upto: u64) -> Vec<Outline> {
         let events = Events::new(events.to_vec(), Version::new(upto));
         self.watches.count(&events);
-        let outline = |answer: WatchResponse| {
-            let revisions = answer.events.into_iter().map(|event| event.kv.unwrap().mod_revision);
-            (answer.header.unwrap().revision, revisions.collect(), answer.fragment)
-        };
-        self.watches.events(WatchId(id), &events).into_iter().map(outline).collect()
+        self.watches.catch_up.admit(events.complete.iter().map(answers::event_bytes).sum(), |_| true);
+        let mut answers = self.watches.events(WatchId(id), &events, Version::new(5_000));
+        answers.extend(self.watches.gathered(id.cast_signed()));
+        answers.into_iter().map(outline).collect()
     }
+
+    /// Continues the watch that a compaction has passed. Returns after which revision it asked, and its last answer.
+    fn resume(&mut self, after: Option<u64>) -> (u64, Option<WatchResponse>) {
+        let passed = self.watches.next_passed().unwrap();
+        (passed.after.get(), self.watches.resume(&passed, after.map(Version::new)))
+    }
+}
+
+fn outline(answer: WatchResponse) -> Outline {
+    let revisions = answer.events.into_iter().map(|event| event.kv.unwrap().mod_revision);
+    (answer.header.unwrap().revision, revisions.collect(), answer.fragment)
 }
 
 fn put(version: u64, bytes: usize) -> native::Event {
@@ -171,7 +182,8 @@ fn a_compacted_watch_keeps_its_id_until_it_is_cancelled() {
     let (mut stream, oldest) = (Stream::new(), Version::new(7));
     stream.feed().rejection = Some(Rejection::Compacted { oldest });
     let answers = stream.create(|request| (request.watch_id, request.start_revision) = (4, 6));
-    assert_eq!(answers, [answers::created(4, PRESENT), answers::compacted(4, oldest)]);
+    assert_eq!(answers, [answers::created(4, PRESENT)]);
+    assert_eq!(stream.resume(None), (5, Some(answers::compacted(4, oldest))));
     assert_eq!(stream.id(4), -1);
     assert_eq!(stream.cancel(4), [answers::canceled(4, PRESENT, "")]);
     assert_eq!(stream.id(4), 4);
@@ -199,20 +211,61 @@ fn a_revision_is_held_back_until_it_is_whole() {
 }
 
 #[test]
-fn large_answers_are_split_and_no_header_runs_ahead_of_its_events() {
+fn new_revisions_get_an_answer_each_unless_there_are_many() {
     let mut stream = Stream::new();
     stream.create(|_| {});
     stream.create(|request| request.fragment = true);
-    let events = [11, 12, 12, 12, 12, 14, 14, 14].map(|version| put(version, 400 * KIB));
+    let events = [11, 12, 12, 12, 14].map(|version| put(version, 400 * KIB));
     assert_eq!(
         stream.deliver(0, &events, 20),
-        [(12, vec![11, 12, 12, 12, 12], false), (14, vec![14; 3], false)]
+        [(11, vec![11], false), (12, vec![12; 3], false), (14, vec![14], false)]
     );
-    let events = [11, 11, 11, 11, 12, 12, 12].map(|version| put(version, 400 * KIB));
     assert_eq!(
-        stream.deliver(1, &events, 20),
-        [(11, vec![11; 2], true), (11, vec![11; 2], false), (12, vec![12; 2], true), (12, vec![12], false)]
+        stream.deliver(1, &events[..4], 20),
+        [(11, vec![11], false), (12, vec![12; 2], true), (12, vec![12], false)]
     );
+    let many = Vec::from_iter((21..).take(SEPARATE_REVISIONS + 1).map(|version| put(version, 50 * KIB)));
+    assert_eq!(
+        stream.deliver(0, &many, 99),
+        [(40, (21..=40).collect(), false), (53, (41..=53).collect(), false)]
+    );
+}
+
+#[test]
+fn a_catch_up_comes_in_answers_of_a_thousand_revisions_with_the_present_in_their_headers() {
+    let mut stream = Stream::new();
+    stream.create(|request| request.start_revision = 1);
+    let events = Vec::from_iter((1..).take(MAX_REVISIONS + 2).map(|version| put(version, 2 * KIB)));
+    assert_eq!(stream.deliver(0, &events[..600], 600), []);
+    assert_eq!(stream.deliver(0, &events[600..], 1_002), [(5_000, (1..=1_000).collect(), false)]);
+    stream.feed().cursor = Some(Version::new(4_000));
+    assert_eq!(stream.deliver(0, &[], 4_000), [(4_000, vec![1_001, 1_002], false)]);
+    assert!(!stream.watches.catch_up.settle());
+    assert_eq!(stream.deliver(0, &[put(4_001, 1)], 4_001), [(4_001, vec![4_001], false)]);
+}
+
+#[test]
+fn an_answer_that_only_kvd_cuts_short_has_no_header_that_runs_ahead() {
+    let mut stream = Stream::new();
+    stream.create(|request| request.start_revision = 1);
+    assert_eq!(stream.deliver(0, &[put(1, 10_000 * KIB)], 1), []);
+    assert_eq!(stream.deliver(0, &[put(2, 10_000 * KIB)], 3), [(2, vec![1, 2], false)]);
+}
+
+#[test]
+fn a_watch_that_a_compaction_passes_sends_what_it_has_and_continues_if_it_loses_nothing() {
+    let mut stream = Stream::new();
+    stream.create(|request| request.start_revision = 1);
+    assert_eq!(stream.deliver(0, &[put(2, 1)], 3), []);
+    stream.feed().watches.clear();
+    assert_eq!(
+        Vec::from_iter(stream.watches.pass(WatchId(0), Version::new(6)).into_iter().map(outline)),
+        [(2, vec![2], false)]
+    );
+    stream.feed().rejection = Some(Rejection::Compacted { oldest: Version::new(8) });
+    assert_eq!([5, 7].map(|after| stream.resume(Some(after))), [(3, None), (5, None)]);
+    assert_eq!(stream.feed().watches[&0].1, Some(Version::new(7)));
+    assert!(stream.watches.next_passed().is_none());
 }
 
 #[test]
@@ -262,19 +315,4 @@ fn periodic_progress_skips_watches_that_are_active_behind_or_in_the_future() {
     stream.deliver(1, &[put(11, 1)], 11);
     let expected = [None, Some(answers::progress(1, Version::new(11))), None];
     assert_eq!([1, 1, 2].map(|id| stream.watches.notify(id)), expected);
-}
-
-#[test]
-fn only_a_watch_that_would_resume_from_before_the_horizon_is_told_of_progress_unasked() {
-    let (mut stream, horizon) = (Stream::new(), Version::new(12));
-    stream.create(|_| {});
-    stream.create(|request| request.filters = vec![0]);
-    stream.create(|request| request.start_revision = 99);
-    for id in [0, 1] {
-        stream.deliver(id, &[put(12, 1)], 12);
-    }
-    assert_eq!(stream.watches.unheard_since(horizon), [1]);
-    stream.feed().cursor = Some(Version::new(15));
-    assert_eq!(stream.watches.report(1), Some(answers::progress(1, Version::new(15))));
-    assert!(stream.watches.unheard_since(horizon).is_empty());
 }

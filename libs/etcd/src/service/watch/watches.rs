@@ -10,7 +10,8 @@ use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{self as native, EventKind, WatchFilter, WatchId};
 use quorumkv_protocol::{Rejection, Version};
 
-use super::answers::{self, Events, NO_WATCH};
+use super::answers::{self, Events, Form, NO_WATCH};
+use super::catch_up::CatchUp;
 use crate::messages::watch_create_request::FilterType;
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{WatchCreateRequest, WatchResponse};
@@ -42,22 +43,36 @@ pub(super) struct Watches {
     /// The first parts of a revision that is half read, and their bytes.
     held: BTreeMap<i64, Vec<Arc<[native::Event]>>>,
     held_bytes: usize,
+    pub(super) catch_up: CatchUp,
+    /// The watches that a compaction has passed, with the oldest revision. They are not in the feed.
+    passed: Vec<(i64, Version)>,
+    /// The size from which answers are split for watches with `fragment`.
+    fragment_bytes: usize,
+}
+
+/// A watch whose next events may be compacted.
+pub(super) struct Passed {
+    id: i64,
+    oldest: Version,
+    pub(super) span: Span,
+    /// The revision up to which its events have been read.
+    pub(super) after: Version,
 }
 
 struct Watch {
-    span: Span,
+    filter: WatchFilter,
     after: Version,
-    /// The revision after which its client would resume it, at least.
-    heard: Version,
+    /// The revision up to which its events have been read, at least.
+    read: Version,
     wants_puts: bool,
     wants_deletes: bool,
-    may_fragment: bool,
+    form: Form,
     /// Whether the watch has had events since the last turn of `progress_notify`.
     is_active: bool,
 }
 
 impl Watches {
-    pub(super) fn new(feed: Box<dyn Feed>) -> Self {
+    pub(super) fn new(feed: Box<dyn Feed>, fragment_bytes: usize) -> Self {
         Self {
             feed,
             watches: BTreeMap::new(),
@@ -68,6 +83,9 @@ impl Watches {
             progress_requests: VecDeque::new(),
             held: BTreeMap::new(),
             held_bytes: 0,
+            catch_up: CatchUp::default(),
+            passed: Vec::new(),
+            fragment_bytes,
         }
     }
 
@@ -104,7 +122,7 @@ impl Watches {
 
     /// The answers of one of the watches that have these events next. The part of a revision is held back, also
     /// with `fragment`: clientv3 drops an answer that comes between the fragments of another watch.
-    pub(super) fn events(&mut self, watch: WatchId, events: &Events) -> Vec<WatchResponse> {
+    pub(super) fn events(&mut self, watch: WatchId, events: &Events, present: Version) -> Vec<WatchResponse> {
         let id = watch.0.cast_signed();
         let Some(watch) = self.watches.get_mut(&id) else { return Vec::new() };
         let is_completed = self.held.get(&id).is_some_and(|parts| parts[0][0].item.version <= events.upto);
@@ -117,11 +135,35 @@ impl Watches {
                 EventKind::Put => watch.wants_puts,
                 EventKind::Delete => watch.wants_deletes,
             });
-        let answers = answers::with_events(id, wanted, watch.may_fragment);
-        if let Some(header) = answers.last().and_then(|answer| answer.header.as_ref()) {
-            (watch.is_active, watch.heard) = (true, Version::new(header.revision.cast_unsigned()));
+        watch.read = watch.read.max(events.upto);
+        let wanted = Vec::from_iter(wanted);
+        watch.is_active |= !wanted.is_empty();
+        if !self.catch_up.contains(id) {
+            return watch.form.live(&wanted);
+        }
+        let full = self.catch_up.add(id, wanted.into_iter());
+        let mut answers = Vec::from_iter(full.iter().flat_map(|events| watch.form.answer(events, present)));
+        if self.catch_up.is_short() {
+            answers.extend(self.release(id));
         }
         answers
+    }
+
+    /// The answers with the gathered events of a watch, if it has caught up or memory is short. Some clients resume after
+    /// the revision of a header, so only an answer that etcd would also cut short has one that runs ahead.
+    pub(super) fn gathered(&mut self, id: i64) -> Vec<WatchResponse> {
+        match (self.feed.cursor(Some(native_id(id))), self.watches.get(&id)) {
+            (Some(cursor), Some(watch)) => {
+                watch.form.answer(&self.catch_up.end(id), self.feed.revision_at(cursor))
+            }
+            _ if self.catch_up.is_short() => self.release(id),
+            _ => Vec::new(),
+        }
+    }
+
+    fn release(&mut self, id: i64) -> Vec<WatchResponse> {
+        let events = self.catch_up.take(id);
+        self.watches.get(&id).map(|watch| watch.form.answer(&events, Version::ZERO)).unwrap_or_default()
     }
 
     /// Counts the events that are held back, once for all of their watches.
@@ -154,7 +196,7 @@ impl Watches {
         may_read: impl Fn(&Span) -> bool,
         present: Version,
     ) -> Vec<WatchResponse> {
-        let forbidden = self.watches.iter().filter(|(_, watch)| !may_read(&watch.span));
+        let forbidden = self.watches.iter().filter(|(_, watch)| !watch.filter.spans.iter().all(&may_read));
         let forbidden: Vec<i64> = forbidden.map(|(&id, _)| id).collect();
         let cancel = |id| {
             self.remove(id);
@@ -163,15 +205,42 @@ impl Watches {
         forbidden.into_iter().map(cancel).collect()
     }
 
-    /// Ends a watch whose next events are compacted.
-    pub(super) fn compacted(&mut self, watch: WatchId, oldest: Version) -> WatchResponse {
+    /// The feed has ended a watch, because the history begins with a later revision. Returns its last answers.
+    pub(super) fn pass(&mut self, watch: WatchId, oldest: Version) -> Vec<WatchResponse> {
         let id = watch.0.cast_signed();
+        self.held.remove(&id);
+        self.passed.push((id, oldest));
+        self.release(id)
+    }
+
+    /// A watch that has to be [resumed](Self::resume) before anything else is done.
+    pub(super) fn next_passed(&mut self) -> Option<Passed> {
+        std::iter::from_fn(|| self.passed.pop()).find_map(|(id, oldest)| {
+            let watch = self.watches.get(&id)?;
+            Some(Passed { id, oldest, span: watch.filter.spans[0].clone(), after: watch.read })
+        })
+    }
+
+    /// Continues a watch after a revision up to which it has no events. Without one, returns the answer that ends it.
+    pub(super) fn resume(&mut self, passed: &Passed, after: Option<Version>) -> Option<WatchResponse> {
+        let (id, watch) = (passed.id, self.watches.get_mut(&passed.id)?);
+        if let Some(after) = after.filter(|&after| after > watch.read) {
+            watch.read = after;
+            match self.feed.create(native_id(id), &watch.filter, Some(after)) {
+                Ok(_) => return None,
+                Err(Rejection::Compacted { oldest }) => {
+                    self.passed.push((id, oldest));
+                    return None;
+                }
+                Err(_) => {}
+            }
+        }
         self.remove(id);
         if self.compacted.len() == MAX_COMPACTED {
             self.compacted.pop_front();
         }
         self.compacted.push_back(id);
-        answers::compacted(id, oldest)
+        Some(answers::compacted(id, passed.oldest))
     }
 
     /// The answer to the first progress request, once all watches stand at one revision that is late enough.
@@ -201,20 +270,8 @@ impl Watches {
         if mem::take(&mut watch.is_active) {
             return None;
         }
-        self.report(id)
-    }
-
-    /// The watches whose clients would resume them from before a revision.
-    pub(super) fn unheard_since(&self, revision: Version) -> Vec<i64> {
-        self.watches.iter().filter(|(_, watch)| watch.heard < revision).map(|(&id, _)| id).collect()
-    }
-
-    /// The progress of a watch, unless it is catching up or has not begun.
-    pub(super) fn report(&mut self, id: i64) -> Option<WatchResponse> {
-        let watch = self.watches.get_mut(&id)?;
         let cursor = self.feed.cursor(Some(native_id(id))).filter(|&cursor| cursor >= watch.after)?;
-        watch.heard = self.feed.revision_at(cursor).max(watch.heard);
-        Some(answers::progress(id, watch.heard))
+        Some(answers::progress(id, self.feed.revision_at(cursor).max(watch.after)))
     }
 
     /// The lowest revision that answers the first progress request. clientv3 resumes all watches of the stream after
@@ -244,27 +301,32 @@ impl Watches {
             }
             id => id,
         };
-        let filter = WatchFilter { spans: vec![span.clone()], previous: request.prev_kv };
+        let filter = WatchFilter { spans: vec![span], previous: request.prev_kv };
         let after = match self.feed.create(native_id(id), &filter, start.checked_sub(1).map(Version::new)) {
             Ok(after) if start == 0 => self.feed.revision_at(after),
             Ok(after) => after,
             Err(Rejection::Compacted { oldest }) => {
-                return Ok(vec![answers::created(id, present), self.compacted(native_id(id), oldest)]);
+                self.passed.push((id, oldest));
+                start.checked_sub(1).map_or(present, Version::new)
             }
             Err(Rejection::HistoryOff) => return Err(Status::UNHEALTHY),
             Err(reason) => return refuse(&Status::from(reason).message),
         };
         let lacks = |filter: FilterType| !request.filters.contains(&(filter as i32));
         let (wants_puts, wants_deletes) = (lacks(FilterType::Noput), lacks(FilterType::Nodelete));
-        let watch = Watch {
-            span,
-            after,
-            heard: after,
-            wants_puts,
-            wants_deletes,
-            may_fragment: request.fragment,
-            is_active: false,
+        let form = Form {
+            watch_id: id,
+            fragment_bytes: request.fragment.then_some(self.fragment_bytes),
+            compacted: request
+                .prev_kv
+                .then(|| self.feed.requested_mark())
+                .flatten()
+                .filter(|&mark| mark <= present),
         };
+        if start > 0 && after < present {
+            self.catch_up.begin(id);
+        }
+        let watch = Watch { filter, after, read: after, wants_puts, wants_deletes, form, is_active: false };
         self.watches.insert(id, watch);
         self.starts.insert((after, id));
         self.notifying.extend(request.progress_notify.then_some(id));
@@ -291,6 +353,7 @@ impl Watches {
         self.starts.remove(&(watch.after, id));
         self.notifying.remove(&id);
         self.held.remove(&id);
+        self.catch_up.end(id);
         true
     }
 }

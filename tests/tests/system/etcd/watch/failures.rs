@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_etcd::messages::{
-    LeaseKeepAliveRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
+    CompactionRequest, DeleteRangeRequest, LeaseKeepAliveRequest, WatchCancelRequest, WatchCreateRequest,
 };
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
 use quorumkv_tests::zookeeper::ZooKeeper;
 
-use super::stream::{Stream, from, put_all, revision, revisions_of};
+use super::stream::{Stream, from, put, put_all, revisions_of, write};
 use crate::etcd::support::{client, compact_by_age, start};
 
 /// Whether clientv3 resumes its watches after this error.
@@ -72,8 +72,7 @@ async fn a_node_that_is_cut_off_sends_away_only_clients_that_require_a_leader() 
         cluster.cut(node, other).await?;
         cluster.cut(other, node).await?;
     }
-    let first = stream.end().await?;
-    assert!(is_resumable(&first) || cut.elapsed() >= Duration::from_secs(3), "{first:?}");
+    assert_eq!(stream.end().await?, Status::NO_LEADER);
     let is_leaderless = async || -> Result<()> {
         let status = Stream::open(&client.requiring_leader()).await?.end().await?;
         ensure!(status == Status::NO_LEADER, "{status:?}");
@@ -137,17 +136,31 @@ async fn a_snapshot_neither_loses_nor_repeats_an_event() -> Result<()> {
 async fn an_idle_watch_resumes_after_a_kill_although_its_start_is_compacted() -> Result<()> {
     let (_zookeeper, cluster) = start(1).await;
     let etcd = client(&cluster, 0).await;
+    put(&etcd, "idle/a", "").await?;
+    let heard = put(&etcd, "gone/a", "").await?;
     let mut stream = Stream::with(&etcd, WatchCreateRequest::prefix("idle/")).await?;
+    write(&etcd, vec![DeleteRangeRequest::key("gone/a").into()]).await?;
     let last = put_all(&etcd, 3, 1).await?[2];
     compact_by_age(&cluster, last).await?;
-    while revision(&stream.next().await?.header) < last {}
+    assert_eq!(stream.progress().await?, last);
+    ensure!(cluster.kvctl(&["history", "on", "--keep", "1h"]).await?.status.success());
     cluster.kill(0)?;
     cluster.start_node(0)?;
 
-    // clientv3 3.4 resumes at the revision that it has heard, and later versions after it.
-    let resumed = WatchCreateRequest { start_revision: last, ..WatchCreateRequest::prefix("idle/") };
-    let mut stream = Stream::with(&client(&cluster, 0).await, resumed).await?;
-    let answer = stream.ask(WatchProgressRequest {}).await?;
-    assert_eq!((answer.canceled, revision(&answer.header)), (false, last));
+    let etcd = client(&cluster, 0).await;
+    let deleted = write(&etcd, vec![DeleteRangeRequest::key("idle/a").into()]).await?;
+    let resume = async |prefix: &'static str| {
+        Stream::with(
+            &etcd,
+            WatchCreateRequest { start_revision: heard + 1, ..WatchCreateRequest::prefix(prefix) },
+        )
+        .await
+    };
+    resume("idle/").await?.expect(&[deleted]).await?;
+    for changed in ["gone/", "key/"] {
+        assert_eq!(resume(changed).await?.next().await?.compact_revision, last);
+    }
+    etcd.call(CompactionRequest { revision: deleted, physical: false }).await?;
+    assert_eq!(resume("idle/").await?.next().await?.compact_revision, deleted);
     Ok(cluster.end().await?)
 }
