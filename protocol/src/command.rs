@@ -56,7 +56,8 @@ pub enum Command {
     /// Change users and roles.
     Access(AccessChange),
     /// Execute a transaction without gets, within the [widened](Limit::widened) limits. Only nodes send it, on behalf
-    /// of etcd's clients.
+    /// of etcd's clients. Only the path that it takes is checked for duplicate keys, and that may delete a key and
+    /// then put it.
     LargeTransaction {
         /// The transaction.
         transaction: Transaction,

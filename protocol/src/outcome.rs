@@ -40,7 +40,8 @@ pub enum Outcome {
     Rejected(Rejection),
 }
 
-/// The branches that a transaction took: bit *n* is set if the *n*-th condition that it reached held.
+/// The branches that a transaction took: bit *n* is set if the *n*-th condition that it reached held. Of a
+/// [large transaction](crate::command::Command::LargeTransaction), it has only the first 64 conditions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Path(pub u64);

@@ -160,6 +160,8 @@ pub enum Limit {
     LargeTransactionBytes,
     /// Keys that a large transaction changes, and keys that its tests examine.
     LargeKeys,
+    /// Depth of the conditions of a large transaction.
+    LargeNesting,
 }
 
 impl Limit {
@@ -194,6 +196,8 @@ impl Limit {
             Self::LargeTests => 32_000,
             Self::LargeTransactionBytes => 65 << 20,
             Self::LargeKeys => MAX_FRAME_EFFECTS as u64,
+            // With its defaults, etcd serves 128 levels of operations, and an empty one below them.
+            Self::LargeNesting => 129,
         }
     }
 
@@ -202,7 +206,8 @@ impl Limit {
     pub const fn widened(self) -> Self {
         match self {
             Self::ValueBytes => Self::LargeValueBytes,
-            Self::Steps => Self::LargeSteps,
+            Self::Steps | Self::Conditions => Self::LargeSteps,
+            Self::Nesting => Self::LargeNesting,
             Self::Tests => Self::LargeTests,
             Self::TransactionBytes => Self::LargeTransactionBytes,
             Self::ChangedKeys | Self::TestedKeys => Self::LargeKeys,
@@ -227,7 +232,7 @@ impl fmt::Display for Limit {
             Self::ValueBytes | Self::LargeValueBytes => ("a value has at most", "bytes"),
             Self::Steps | Self::LargeSteps => ("a transaction has at most", "steps"),
             Self::Tests | Self::LargeTests => ("a transaction has at most", "tests"),
-            Self::Nesting => ("conditions are nested at most", "deep"),
+            Self::Nesting | Self::LargeNesting => ("conditions are nested at most", "deep"),
             Self::Conditions => ("a path through a transaction has at most", "conditions"),
             Self::TransactionBytes | Self::LargeTransactionBytes => {
                 ("a transaction has at most", "bytes of keys and values")

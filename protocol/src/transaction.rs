@@ -188,7 +188,7 @@ impl Transaction {
             };
             let second = next + *then as usize;
             if holds(tests)? {
-                path.0 |= 1 << conditions;
+                path.0 |= 1_u64.checked_shl(conditions).unwrap_or(0);
                 skipped.push(second..second + *otherwise as usize);
             } else {
                 next = second;

@@ -19,6 +19,7 @@ use quorumkv_protocol::{LeaseId, Limit, Rejection, Version};
 use quorumkv_replica::{Proposal, Request, Unreadable};
 
 use crate::bounds::Bounds;
+use crate::duplicates;
 use crate::newest::NewestState;
 use crate::state::StateView;
 use crate::transaction::{EvaluationError, choose_path};
@@ -55,8 +56,14 @@ pub(crate) fn evaluate<S: StateView>(
     let before = state.settings();
     // The first entry that older releases cannot read says so in the state, for all later leaders.
     let upgraded = ClusterSettings { protocol: before.protocol.max(proposal.protocol()), ..before };
-    let mut evaluation =
-        Evaluation { state, is_pristine, settings: upgraded, mutation: Mutation::default(), bytes: 0 };
+    let mut evaluation = Evaluation {
+        state,
+        is_pristine,
+        settings: upgraded,
+        mutation: Mutation::default(),
+        bytes: 0,
+        recreated: 0,
+    };
     let CommandRequest { request, floor, command, .. } = proposal.request;
     let (mut mutation, settings, outcome) = match evaluation.command(command, leases) {
         Ok(outcome) => (evaluation.mutation, evaluation.settings, outcome),
@@ -95,6 +102,8 @@ struct Evaluation<'a, S> {
     mutation: Mutation,
     /// The bytes of the keys and values of its effects.
     bytes: usize,
+    /// The number of keys that were deleted and then put. Their only effect is the put.
+    recreated: usize,
 }
 
 impl<S: StateView> Evaluation<'_, S> {
@@ -138,7 +147,10 @@ impl<S: StateView> Evaluation<'_, S> {
             _ => return Err(Rejection::MalformedTransaction.into()),
         }
         let deleted = self.mutation.effects.iter().filter(|effect| effect.value().is_none()).count();
-        Ok(Outcome::Executed { path, deleted: u32::try_from(deleted).expect("effects are limited") })
+        Ok(Outcome::Executed {
+            path,
+            deleted: u32::try_from(deleted + self.recreated).expect("effects are limited"),
+        })
     }
 
     fn write(&mut self, write: Write) -> Evaluated<Outcome> {
@@ -167,9 +179,19 @@ impl<S: StateView> Evaluation<'_, S> {
             return Err(Rejection::HistoryOff.into());
         }
         let (path, steps) = choose_path(transaction, self.state, self.has_history(), bounds)?;
+        if matches!(bounds, Bounds::Large { .. }) {
+            duplicates::check(transaction, &steps)?;
+        }
         let (mut deleted, mut walked) = (BTreeSet::new(), 0);
         for step in steps {
             match step {
+                Step::Put { key, value, lease } if deleted.contains(key) => {
+                    deleted.remove(key);
+                    self.recreate(key.clone(), value.clone(), *lease)?;
+                }
+                Step::Update { key, .. } if deleted.contains(key) => {
+                    return Err(Rejection::KeyNotFound.into());
+                }
                 Step::Put { key, value, lease } => self.put(key.clone(), value.clone(), *lease)?,
                 Step::Update { key, value, lease } => {
                     self.update(key, value.as_ref(), *lease)?;
@@ -187,6 +209,9 @@ impl<S: StateView> Evaluation<'_, S> {
                 }
                 _ => {}
             }
+        }
+        if self.recreated > 0 {
+            self.mutation.effects.retain(|effect| effect.value().is_some() || deleted.contains(effect.key()));
         }
         if self.state.is_exhausted() {
             return Err(Rejection::LimitExceeded(Limit::TestedKeys).into());
@@ -239,6 +264,13 @@ impl<S: StateView> Evaluation<'_, S> {
         let is_tracked = mutant!(CreationNotTracked => false, else self.has_history());
         let previous = if is_tracked { self.state.item(&key, Projection::Keys)? } else { None };
         Ok(self.push(Effect::Put { key, value, meta: KeyMeta::after(previous.as_ref(), lease) })?)
+    }
+
+    /// Puts a key that an earlier step has deleted.
+    fn recreate(&mut self, key: Bytes, value: Bytes, lease: Option<LeaseId>) -> Result<(), Rejection> {
+        self.require_live(lease)?;
+        self.recreated += 1;
+        self.push(Effect::Put { key, value, meta: KeyMeta::after(None, lease) })
     }
 
     fn push(&mut self, effect: Effect) -> Result<(), Rejection> {

@@ -13,6 +13,7 @@
 mod authorize;
 mod bounds;
 mod controls;
+mod duplicates;
 mod evaluate;
 mod keyed;
 mod leases;

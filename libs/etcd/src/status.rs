@@ -193,6 +193,7 @@ impl From<Rejection> for Status {
                 | Limit::LargeSteps
                 | Limit::LargeTests
                 | Limit::Nesting
+                | Limit::LargeNesting
                 | Limit::Conditions,
             ) => Self::TOO_MANY_OPERATIONS,
             Rejection::LimitExceeded(Limit::MaxTtl) => Self::LEASE_TTL_TOO_LARGE,

@@ -14,10 +14,11 @@ impl Transaction {
     /// # Errors
     /// The reason for which every node would reject it.
     pub fn validate(&self) -> Result<(), Rejection> {
-        self.validate_within(|limit| limit)
+        self.validate_within(|limit| limit)?;
+        self.check_duplicates()
     }
 
-    /// As [`validate`](Self::validate), with the limits that `applied` gives for the usual ones.
+    /// Checks the structure, and the limits that `applied` gives for the usual ones.
     pub(crate) fn validate_within(&self, applied: fn(Limit) -> Limit) -> Result<(), Rejection> {
         applied(Limit::Steps).check(self.steps.len())?;
         applied(Limit::Tests).check(self.tests().count())?;
@@ -25,8 +26,7 @@ impl Transaction {
         self.steps.iter().try_for_each(validate_keys)?;
         applied(Limit::ValueBytes).check(self.lengths().1)?;
         applied(Limit::TransactionBytes).check(self.bytes())?;
-        Limit::Conditions.check(longest_path(&self.steps, 0)?)?;
-        self.check_duplicates()
+        applied(Limit::Conditions).check(longest_path(&self.steps, 0, applied(Limit::Nesting))?)
     }
 
     fn check_duplicates(&self) -> Result<(), Rejection> {
@@ -86,17 +86,17 @@ fn validate_keys(step: &Step) -> Result<(), Rejection> {
 }
 
 /// Checks that the branches of a block at this depth fit in it. Returns the most conditions on one path.
-fn longest_path(mut steps: &[Step], depth: usize) -> Result<usize, Rejection> {
+fn longest_path(mut steps: &[Step], depth: usize, nesting: Limit) -> Result<usize, Rejection> {
     let mut conditions = 0;
     while let Some((step, rest)) = steps.split_first() {
         steps = rest;
         let Step::If { then, otherwise, .. } = *step else { continue };
-        Limit::Nesting.check(depth + 1)?;
+        nesting.check(depth + 1)?;
         let mut longest = 0;
         for length in [then, otherwise] {
             let (branch, rest) =
                 steps.split_at_checked(length as usize).ok_or(Rejection::MalformedTransaction)?;
-            longest = longest.max(longest_path(branch, depth + 1)?);
+            longest = longest.max(longest_path(branch, depth + 1, nesting)?);
             steps = rest;
         }
         conditions += 1 + longest;

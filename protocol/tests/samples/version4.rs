@@ -127,6 +127,7 @@ pub(crate) fn limits() -> Vec<Limit> {
         LargeTests,
         LargeTransactionBytes,
         LargeKeys,
+        LargeNesting,
     ]
 }
 

@@ -50,3 +50,13 @@ fn only_a_write_that_older_releases_refuse_needs_the_version() {
         |more| Write::Put { key: "k".into(), value: Bytes::from(vec![0; most(Limit::ValueBytes) + more]) };
     assert_eq!([0, 1].map(|more: usize| Command::Write(put(more)).protocol()), [0, 5]);
 }
+
+#[test]
+fn a_large_transaction_has_any_number_of_conditions_and_the_levels_of_etcd() {
+    let condition = |then| Step::If { tests: Vec::new(), then, otherwise: 0 };
+    let validate =
+        |steps| Command::LargeTransaction { transaction: Transaction { steps }, max_keys: 0 }.validate();
+    let nested = |levels| validate((0..levels).rev().map(condition).collect());
+    assert_eq!(validate(vec![condition(0); most(Limit::LargeSteps)]), Ok(()));
+    assert_eq!([nested(129), nested(130)], [Ok(()), Err(Rejection::LimitExceeded(Limit::LargeNesting))]);
+}

@@ -325,3 +325,29 @@ fn a_large_transaction_changes_as_many_keys_as_it_asks_for_and_needs_the_next_pr
     assert_eq!(leader.machine.protocol(), 5, "older releases cannot read that rejection either");
     assert_eq!(leader.execute(large(20_000)).1.len(), 20_000);
 }
+
+fn large(steps: impl Into<Vec<Step>>) -> Command {
+    Command::LargeTransaction { transaction: Transaction { steps: steps.into() }, max_keys: 100 }
+}
+
+#[test]
+fn a_large_transaction_takes_branches_beyond_those_that_its_path_records() {
+    let mut steps = vec![branch(0, 0); 100];
+    steps.extend([branch(1, 1), put("then"), put("otherwise")]);
+    let effects = vec![Effect::put("then".into(), "new".into())];
+    assert_eq!(Leader::new(state(&[])).execute(large(steps)), (executed(u64::MAX, 0), effects));
+}
+
+#[test]
+fn a_large_transaction_creates_a_key_anew_that_it_has_deleted() {
+    let mut leader = Leader::new(state(&["a", "b"]));
+    leader.execute(Command::SetHistory(Some(Retention::default())));
+    let update = Step::Update { key: "b".into(), value: None, lease: LeaseUpdate::Keep };
+    assert_eq!(leader.execute(large([delete("a", "z"), update])), rejected(Rejection::KeyNotFound));
+    for steps in [[put("x"), put("c"), put("c")], [put("x"), put("c"), delete("b", "d")]] {
+        assert_eq!(leader.execute(large(steps)), rejected(Rejection::DuplicateKey { step: 1 }));
+    }
+    let effects = vec![Effect::Delete { key: "a".into() }, Effect::put("b".into(), "new".into())];
+    let steps = [delete("a", "z"), put("b"), branch(0, 1), delete("a", "z")];
+    assert_eq!(leader.execute(large(steps)), (executed(1, 2), effects));
+}

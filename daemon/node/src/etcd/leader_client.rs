@@ -12,7 +12,7 @@ use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::command::{Command, CommandRequest, CommandResult};
 use quorumkv_protocol::lease::{LeaseAnswer, LeaseQuery};
-use quorumkv_protocol::{Certainty, ErrorCode, Rejection, Response, Version};
+use quorumkv_protocol::{Certainty, ErrorCode, Limit, Rejection, Response, Version};
 use quorumkv_replica::Proposal;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout_at};
@@ -91,14 +91,15 @@ impl LeaderClient {
 
     /// Commits a write exactly once, and waits until this node has applied it. It may have had a `first` attempt.
     ///
-    /// A transaction becomes a large one only when it has exceeded a limit, because a large one may occupy the leader for seconds.
+    /// A transaction becomes a large one only when a usual one is rejected, because a large one may occupy the leader
+    /// for seconds.
     pub(super) async fn commit(
         &self,
         mut write: OpenWrite<'_>,
         first: Option<Box<Attempt>>,
     ) -> Result<CommandResult, Status> {
         let mut decided = self.decide(&mut write, first).await?;
-        if matches!(decided, Err(Rejection::LimitExceeded(limit)) if limit.widened() != limit)
+        if decided.as_ref().is_err_and(|&reason| may_pass_as_large(reason))
             && let Command::Transaction(transaction) = write.command
         {
             let large = Command::LargeTransaction { transaction, max_keys: self.max_keys };
@@ -138,8 +139,8 @@ impl LeaderClient {
             };
             let (status, is_retriable) = match attempt {
                 Ok(Response::Executed(result)) => return Ok(Ok(result)),
-                Ok(Response::Rejected { reason: Rejection::NotUpgraded, .. })
-                    if certainty == Certainty::Unknown =>
+                Ok(Response::Rejected { reason, .. })
+                    if certainty == Certainty::Unknown && may_be_from_older_leader(reason) =>
                 {
                     return Err(Status::OUTCOME_UNKNOWN);
                 }
@@ -206,4 +207,23 @@ impl LeaderClient {
             Err(_) => Err(failure_of(ErrorCode::OutcomeUnknown, SHUTTING_DOWN)),
         }
     }
+}
+
+/// Whether a large transaction is exempt from this rejection. The service has checked etcd's rule for duplicate keys,
+/// which is weaker than that of a usual transaction.
+fn may_pass_as_large(reason: Rejection) -> bool {
+    match reason {
+        Rejection::LimitExceeded(limit) => limit.widened() != limit,
+        reason => matches!(reason, Rejection::DuplicateKey { .. }),
+    }
+}
+
+/// Whether a leader of an older release rejects in this way what another leader may have logged.
+const fn may_be_from_older_leader(reason: Rejection) -> bool {
+    matches!(
+        reason,
+        Rejection::NotUpgraded
+            | Rejection::DuplicateKey { .. }
+            | Rejection::LimitExceeded(Limit::Nesting | Limit::Conditions)
+    )
 }

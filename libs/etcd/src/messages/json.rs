@@ -36,6 +36,19 @@ pub trait Json: Sized {
         let text = text.trim_ascii();
         Self::from_value(if text.is_empty() { Value::Null } else { serde_json::from_slice(text)? })
     }
+
+    /// As [`from_json`](Self::from_json), for a text whose depth the caller has bounded.
+    ///
+    /// # Errors
+    /// It is not JSON, or a value does not fit its field.
+    fn from_nested_json(text: &[u8]) -> Result<Self, JsonError> {
+        let mut parser = serde_json::Deserializer::from_slice(text);
+        parser.disable_recursion_limit();
+        let mut values = parser.into_iter();
+        let value = values.next().transpose()?.unwrap_or(Value::Null);
+        // Any text after the value is an error, which the usual way words.
+        if values.next().is_some() { Self::from_json(text) } else { Self::from_value(value) }
+    }
 }
 
 /// Why a text is not a message.

@@ -1,4 +1,4 @@
-//! The messages of etcd 3.6, in protobuf and in JSON. Names and types are those that `prost-build` would make of
+//! The messages of etcd 3.7, in protobuf and in JSON. Names and types are those that `prost-build` would make of
 //! etcd's `.proto` files.
 
 #[macro_use]
@@ -11,6 +11,7 @@ mod json;
 mod kv;
 mod lease;
 mod native;
+mod nested;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -42,5 +43,5 @@ pub const OBSERVE_PATH: &str = "/v3electionpb.Election/Observe";
 /// The gRPC path of `Health.Watch`, which shares [`HealthCheckRequest`] with `Health.Check`.
 pub const HEALTH_WATCH_PATH: &str = "/grpc.health.v1.Health/Watch";
 
-/// The gRPC path of `KV.RangeStream` of etcd 3.7, which takes a [`RangeRequest`].
+/// The gRPC path of `KV.RangeStream`, which takes a [`RangeRequest`].
 pub const RANGE_STREAM_PATH: &str = "/etcdserverpb.KV/RangeStream";

@@ -1,7 +1,10 @@
 //! Turns the bytes of a request into a message, unless that would take far more memory than they do.
 
+use std::any::Any;
+
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use quorumkv_protocol::Limit;
 
 use super::chunk::Encoding;
 use super::gateway::{Shape, Splitter};
@@ -10,8 +13,9 @@ use crate::messages::{JsonError, RequestOp, Rpc, TxnRequest, WatchRequest};
 use crate::service::RequestLimits;
 use crate::status::{Code, Status};
 
-/// The levels of a transaction. The service has a lower limit.
-const MAX_NESTING: usize = 32;
+/// The levels of a transaction.
+#[expect(clippy::cast_possible_truncation, reason = "the limit is a small constant")]
+const MAX_NESTING: usize = Limit::LargeNesting.value() as usize;
 
 /// The same for JSON, which takes three levels for a transaction.
 const MAX_DEPTH: usize = 3 * MAX_NESTING;
@@ -117,15 +121,28 @@ fn from_protobuf<T: Rpc>(message: Bytes, limits: RequestLimits) -> Result<Decode
     };
     // A watch keeps its key, and must not keep the rest of the message with it.
     let kept = T::PATH == WatchRequest::PATH;
-    let request = if kept { grpc::decode(&message[..]) } else { grpc::decode(message) }?;
+    let request = match elements {
+        _ if kept => grpc::decode(&message[..]),
+        ..=TxnRequest::USUAL_LEVELS => grpc::decode(message),
+        _ => decode_nested(message),
+    }?;
     Ok((request, length + elements * ELEMENT_BYTES))
+}
+
+/// Decodes a transaction whose levels are counted.
+fn decode_nested<T: Rpc>(message: Bytes) -> Result<T, Status> {
+    let mut request = T::default();
+    let txn = (&mut request as &mut dyn Any).downcast_mut::<TxnRequest>();
+    let merged = txn.is_some_and(|txn| txn.merge_nested(message.clone()).is_ok());
+    // The usual way names the field that is wrong.
+    if merged { Ok(request) } else { grpc::decode(message) }
 }
 
 fn from_json<T: Rpc>(text: &[u8], shape: Shape, limits: RequestLimits) -> Result<Decoded<T>, Status> {
     if shape.values > limits.json_values() || shape.depth > MAX_DEPTH {
         return Err(Status::TOO_MANY_OPERATIONS);
     }
-    let request = T::from_json(text).map_err(|error| match error {
+    let request = T::from_nested_json(text).map_err(|error| match error {
         JsonError::Syntax(error) if error.is_eof() => Status::new(Code::InvalidArgument, "unexpected EOF"),
         error => Status::new(Code::InvalidArgument, error.to_string()),
     })?;

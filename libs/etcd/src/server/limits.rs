@@ -128,9 +128,9 @@ impl RequestLimits {
         2 * self.message_bytes() + self.operations.saturating_sub(Self::DEFAULT.operations) * KIB / 2
     }
 
-    /// The comparisons and operations of a transaction at all levels. The service has lower limits.
+    /// The comparisons and operations of a transaction at all levels: as many as one that writes may have.
     pub(super) fn elements(self) -> usize {
-        (4 * self.operations).max(1 << 14)
+        (4 * self.operations).max(97_000)
     }
 
     /// The same for JSON, which takes several values for an element.

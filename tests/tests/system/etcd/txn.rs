@@ -60,6 +60,8 @@ async fn transactions_answer_as_in_etcd() -> Result<()> {
     results(&client).await?;
     comparisons(&client).await?;
     rejections(&client).await?;
+    many_conditions(&client).await?;
+    overlooked_duplicates(&client).await?;
     Ok(cluster.end().await?)
 }
 
@@ -155,6 +157,46 @@ async fn comparisons(client: &Client) -> Result<()> {
             assert_eq!(client.call(request.clone()).await?.succeeded, expected, "{request:?}");
         }
     }
+    Ok(())
+}
+
+async fn many_conditions(client: &Client) -> Result<()> {
+    let create = |number: usize| {
+        let key = format!("job/{number:03}");
+        TxnRequest {
+            compare: vec![Compare::mod_revision(key.clone(), 0)],
+            ..then([PutRequest::new(key, "").into()])
+        }
+    };
+    for number in [3, 64, 99] {
+        client.call(create(number)).await?;
+    }
+    let batch =
+        client.call(then((0..100).map(|number| RequestOp::from(create(number))).collect::<Vec<_>>())).await?;
+    let expected =
+        (0..100).map(|number| if [3, 64, 99].contains(&number) { "false[]" } else { "true[put()]" });
+    assert_eq!(summary(&batch), format!("true[{}]", expected.collect::<Vec<_>>().join(", ")));
+    assert_eq!(client.call(RangeRequest::prefix("job/")).await?.count, 100);
+
+    let chain = (0..40).fold(then([set("deep")]), |inner, _| otherwise([], [inner.into()]));
+    assert_eq!(summary(&client.call(chain).await?), "false[".repeat(40) + "true[put()]" + &"]".repeat(40));
+    Ok(())
+}
+
+async fn overlooked_duplicates(client: &Client) -> Result<()> {
+    client.call(then([set("z1"), set("z2")])).await?;
+    let replace = PutRequest { prev_kv: true, ..PutRequest::new("z2", "") };
+    let response = client.call(then([delete("z", "\0", false), replace.into(), read("z")])).await?;
+    assert_eq!(summary(&response), "true[deleted 2(), put(), range(z2)]");
+    let stored = get(client, "z2").await?;
+    assert_eq!((stored.create_revision, stored.version), (revision(response.header.as_ref()), 1));
+    ensure!(
+        matches!(&response.responses[2].response, Some(Response::ResponseRange(range)) if range.kvs[0] == stored)
+    );
+
+    let exclusive = then([then([set("z3")]).into(), otherwise([delete("z3", "", false)], []).into()]);
+    assert_eq!(summary(&client.call(exclusive).await?), "true[true[put()], false[]]");
+    assert_eq!(client.call(then([set("z4"), delete("z", "\0", false)])).await, Err(Status::DUPLICATE_KEY));
     Ok(())
 }
 

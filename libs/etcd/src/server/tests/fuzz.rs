@@ -212,7 +212,7 @@ fn authenticate() {
 #[test]
 fn a_request_of_empty_or_nested_operations_takes_little_memory() {
     let nest = |txn: TxnRequest| TxnRequest { failure: vec![txn.into()], ..TxnRequest::default() };
-    let deep = (0..40).fold(txn(), |txn, _| nest(txn));
+    let deep = (0..130).fold(txn(), |txn, _| nest(txn));
     let wide = nest(TxnRequest { success: vec![RequestOp::default(); 100_000], ..TxnRequest::default() });
     let bodies = [
         (Encoding::Grpc, framed(&b"\x12\x00".repeat(700_000))),
@@ -226,5 +226,15 @@ fn a_request_of_empty_or_nested_operations_takes_little_memory() {
         let (requests, peak) = peak_of(|| decode::<TxnRequest>(encoding, &body, usize::MAX));
         assert_eq!(requests, [Err(Status::TOO_MANY_OPERATIONS)]);
         assert!(peak < 2 * body.len() + 4096, "{peak} bytes for {}", body.len());
+    }
+}
+
+#[test]
+fn a_transaction_may_have_as_many_levels_as_in_etcd() {
+    let nest = |txn: TxnRequest| TxnRequest { failure: vec![txn.into()], ..TxnRequest::default() };
+    let deep = (0..126).fold(txn(), |txn, _| nest(txn));
+    for (encoding, body) in [(Encoding::Grpc, grpc::encode(&deep).to_vec()), (Encoding::Json, deep.to_json())]
+    {
+        assert_eq!(decode::<TxnRequest>(encoding, &body, usize::MAX), [Ok(deep.clone())]);
     }
 }

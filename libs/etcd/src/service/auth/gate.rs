@@ -18,6 +18,7 @@ use crate::login::token::Presented;
 use crate::login::{Audience, Origin, RetainedRequest, User};
 use crate::port::TokenScheme;
 use crate::service::Service;
+use crate::service::kv::validate;
 use crate::status::{Code, Status};
 use crate::store::CurrentRights;
 
@@ -162,6 +163,8 @@ impl Service {
         });
         let mut permitted = self.permit_request(call);
         if permitted == Err(Status::PERMISSION_DENIED) {
+            // As in etcd, an invalid request is reported as such to any user.
+            validate::any(request, self.limits.operations)?;
             // The right may have been granted a moment ago, through another node.
             let _ = Box::pin(self.catch_up(call)).await;
             permitted = self.permit_request(call);

@@ -13,7 +13,7 @@ use crate::messages::{self, PutRequest};
 use crate::status::Status;
 use crate::store::View;
 
-/// A view, and changes at the version after it. No key is put twice, or both put and deleted.
+/// A view, and changes at the version after it. A key that is put does not change again.
 pub(crate) struct Keys<'a> {
     pub(crate) view: &'a dyn View,
     puts: BTreeMap<&'a [u8], &'a PutRequest>,
@@ -35,6 +35,11 @@ impl<'a> Keys<'a> {
             Span::Key(key) => _ = self.deleted_keys.insert(key),
             Span::Range { .. } => self.deleted_ranges.push(span),
         }
+    }
+
+    /// Whether the view's version of a key is gone.
+    pub(crate) fn has_deleted(&self, key: &[u8]) -> bool {
+        self.deleted_keys.contains(key) || self.deleted_ranges.iter().any(|span| span.contains(key))
     }
 
     pub(crate) fn is_unchanged(&self) -> bool {
@@ -59,9 +64,7 @@ impl<'a> Keys<'a> {
         }
         let below = |visit: Visitor| {
             self.view.scan(span, order, projection, &mut |item| {
-                let is_deleted = self.deleted_keys.contains(&item.key)
-                    || self.deleted_ranges.iter().any(|span| span.contains(&item.key));
-                if is_deleted { ControlFlow::Continue(()) } else { visit(item) }
+                if self.has_deleted(&item.key) { ControlFlow::Continue(()) } else { visit(item) }
             })
         };
         scan_layered(order, written.into_iter().map(|item| (item.key.clone(), Some(item))), below, visit)
@@ -101,6 +104,7 @@ impl<'a> Keys<'a> {
     fn written(&self, put: &PutRequest, projection: Projection) -> Result<KeyValue, Status> {
         let previous =
             item(self.view, &put.key, if put.ignore_value { projection } else { Projection::Keys })?;
+        let previous = previous.filter(|item| !self.has_deleted(&item.key));
         let kept_lease = previous.as_ref().filter(|_| put.ignore_lease).and_then(|item| item.lease);
         let meta = KeyMeta::after(previous.as_ref(), kept_lease.or(optional_lease(put.lease)));
         let value =

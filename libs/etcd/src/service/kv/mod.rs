@@ -6,6 +6,7 @@
 pub(crate) mod convert;
 pub(super) mod counts;
 pub(super) mod delete;
+mod duplicates;
 pub(super) mod keys;
 pub(super) mod range;
 pub(super) mod reads;

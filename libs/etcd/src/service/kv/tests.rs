@@ -304,6 +304,8 @@ fn requests_are_checked_in_every_branch() {
         (TxnRequest { compare: vec![Compare::default()], ..TxnRequest::default() }.into(), Status::EMPTY_KEY),
         (RequestOp::default(), Status::KEY_NOT_FOUND),
     ];
+    assert_eq!(validate::any(&PutRequest::new("", ""), 128), Err(Status::EMPTY_KEY));
+    assert_eq!(validate::any(&Compare::default(), 128), Ok(()));
     for (operation, status) in cases {
         let nested = TxnRequest { failure: vec![operation], ..TxnRequest::default() };
         assert_eq!(

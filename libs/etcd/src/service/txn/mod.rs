@@ -1,6 +1,7 @@
 //! `Txn`. One that only reads is answered from a view. Any other is a native transaction, whose response is built
 //! afterwards from its path and, only if it shows keys, from the state before its entry.
 
+mod branches;
 mod plan;
 mod respond;
 #[cfg(test)]
@@ -22,6 +23,7 @@ use crate::messages::request_op::Request;
 use crate::messages::{RangeRequest, TxnRequest, TxnResponse};
 use crate::status::Status;
 use crate::store::View;
+use branches::Branches;
 use respond::{Outcome, Responder, Source};
 
 impl Service {
@@ -58,8 +60,12 @@ impl Service {
         result: &CommandResult,
     ) -> Result<TxnResponse, Status> {
         let &CommandResult { version, path, deleted, .. } = result;
+        let branches = match Branches::logged(&request, path) {
+            Some(branches) => branches,
+            None => Box::pin(self.replay_branches(call, request.clone(), result)).await?,
+        };
         let mut summary = PathSummary::default();
-        summary.add(&request, &mut plan::follow(path));
+        summary.add(&request, &mut branches.follow());
         let (cost, deleted_by_each) = summary.reads(deleted);
         let is_change = summary.puts > 0 || deleted > 0;
         let seen = if is_change { version.previous() } else { version };
@@ -67,20 +73,29 @@ impl Service {
         let after = if is_change { version } else { before };
         let outcome = Outcome { before, after, is_logged: true, deleted_by_each };
         let with_header = |response| TxnResponse { header: Some(self.header_with(after)), ..response };
-        let decider = move || {
-            let mut follow = plan::follow(path);
-            move |request: &TxnRequest| Ok(follow(request))
-        };
         if cost == Cost::NOTHING {
-            return Responder::new(outcome, None).txn(&request, &mut decider()).map(with_header);
+            return Responder::new(outcome, None).follow(&request, &branches).map(with_header);
         }
         let counts = Arc::clone(&self.counts);
         let read = Box::pin(self.read_before(call, seen.next(), cost, move |view, memory| {
             let memory = memory.limited_to(MAX_TXN_RESPONSE_BYTES);
             let source = Source { keys: Keys::new(view), counts: &counts, memory };
-            Responder::new(outcome, Some(source)).txn(&request, &mut decider())
+            Responder::new(outcome, Some(source)).follow(&request, &branches)
         }));
         read.await.map(with_header)
+    }
+
+    async fn replay_branches(
+        &self,
+        call: &Call,
+        request: TxnRequest,
+        result: &CommandResult,
+    ) -> Result<Branches, Status> {
+        let path = result.path;
+        let replay = self.read_before(call, result.version, Cost::RANGE, move |view, _| {
+            Branches::replayed(&request, path, |condition| all_hold(condition, view))
+        });
+        replay.await
     }
 }
 
@@ -145,7 +160,8 @@ fn cost_if_read_only(request: &TxnRequest) -> Option<Cost> {
     Some(cost)
 }
 
-/// Whether it consists of serializable ranges. Unlike in etcd, comparisons alone are linearizable.
+/// Whether it consists of serializable ranges. Comparisons alone are linearizable, as etcd's manual promises, although
+/// etcd skips the barrier for them.
 fn is_serializable(request: &TxnRequest, may_be_stale: impl Fn(&RangeRequest) -> bool) -> bool {
     all_requests(request).next().is_some()
         && all_requests(request)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorumkv_protocol::Version;
-use quorumkv_protocol::transaction::{Comparison, Operand, Path, Step, Test};
+use quorumkv_protocol::transaction::{Comparison, Operand, Step, Test};
 
 use crate::messages::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::messages::request_op::Request;
@@ -17,25 +17,12 @@ pub(super) fn steps(request: &TxnRequest) -> Vec<Step> {
     steps
 }
 
-/// Decides the transactions that are reached, in order, as the native transaction did.
-pub(super) fn follow(path: Path) -> impl FnMut(&TxnRequest) -> bool {
-    let mut conditions = 0;
-    move |request| {
-        if !is_condition(request) {
-            return true;
-        }
-        conditions += 1;
-        path.held(conditions - 1)
-    }
-}
-
 pub(super) fn requests(operations: &[RequestOp]) -> impl Iterator<Item = &Request> {
     operations.iter().filter_map(|operation| operation.request.as_ref())
 }
 
-/// A mere list of operations takes none of the limited conditions. A failure that cannot happen is still checked
-/// for duplicate keys.
-const fn is_condition(request: &TxnRequest) -> bool {
+/// A mere list of operations takes no place in the path. The rights for a failure that cannot happen are still checked.
+pub(super) const fn is_condition(request: &TxnRequest) -> bool {
     !request.compare.is_empty() || !request.failure.is_empty()
 }
 

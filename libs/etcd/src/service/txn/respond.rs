@@ -2,6 +2,7 @@
 
 use quorumkv_protocol::Version;
 
+use super::branches::Branches;
 use super::plan;
 use crate::messages::request_op::Request;
 use crate::messages::response_op::Response;
@@ -46,6 +47,16 @@ pub(super) struct Responder<'a> {
 impl<'a> Responder<'a> {
     pub(super) const fn new(outcome: Outcome, source: Option<Source<'a>>) -> Self {
         Self { outcome, source, has_changed: false }
+    }
+
+    /// The response of a transaction that has taken these branches.
+    pub(super) fn follow(
+        &mut self,
+        request: &'a TxnRequest,
+        branches: &Branches,
+    ) -> Result<TxnResponse, Status> {
+        let mut follow = branches.follow();
+        self.txn(request, &mut |request| Ok(follow(request)))
     }
 
     /// As in etcd, the header is empty, and those of the operations have only a revision.
@@ -94,7 +105,9 @@ impl<'a> Responder<'a> {
         let mut prev_kv = None;
         if request.prev_kv {
             let Source { keys, memory, .. } = self.source();
-            prev_kv = keys::previous(keys.view, &request.key, memory)?;
+            if !keys.has_deleted(&request.key) {
+                prev_kv = keys::previous(keys.view, &request.key, memory)?;
+            }
         }
         if let Some(source) = &mut self.source {
             source.keys.put(request);

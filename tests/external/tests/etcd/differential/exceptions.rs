@@ -10,8 +10,8 @@
 //! | progress without a watch, or with one that starts in the future | answered | no answer | [`answers_progress`] |
 //! | a watch from the compaction mark, with a delete at it | may lose the event | sends it | [`remove_events_at_compaction`] |
 //!
-//! In two cases kvd differs from every etcd: it refuses a transaction with an [overlooked duplicate], and it has
-//! the previous values of the events at the compaction mark.
+//! In two cases kvd differs from every etcd: it changes an [overlooked duplicate] at most once in a revision, and it
+//! has the previous values of the events at the compaction mark.
 //!
 //! [overlooked duplicate]: has_overlooked_duplicate
 
