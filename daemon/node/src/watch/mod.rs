@@ -59,7 +59,7 @@ pub(crate) struct Hub {
     leaderless_since: Mutex<Option<Instant>>,
     /// Notified again and again during an outage.
     outages: Notify,
-    /// The highest compaction mark that this process has seen in the entry of a client's request.
+    /// One more than the highest compaction mark that this process has seen a client request. That may be zero.
     requested_mark: AtomicU64,
 }
 
@@ -95,7 +95,7 @@ impl Hub {
 
     /// Notes that a client has asked for a compaction mark. Returns whether it is the first that is known to.
     pub(crate) fn request_mark(&self, mark: Version) -> bool {
-        self.requested_mark.fetch_max(mark.get(), Ordering::Relaxed) < mark.get()
+        self.requested_mark.fetch_max(mark.get() + 1, Ordering::Relaxed) <= mark.get()
     }
 
     /// About this many of the newest events.

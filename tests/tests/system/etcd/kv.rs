@@ -21,6 +21,9 @@ async fn ranges_writes_and_compactions_answer_as_in_etcd() -> Result<()> {
     let client = client(&cluster, 0).await.with_timeout(WAIT_TIMEOUT);
     let first = client.call(RangeRequest { revision: 1, ..RangeRequest::all() }).await?;
     ensure!(first.kvs.is_empty(), "a new cluster has compacted nothing");
+    for (revision, refusal) in [(-1, Some(Status::COMPACTED)), (0, None), (0, Some(Status::COMPACTED))] {
+        assert_eq!(client.call(CompactionRequest { revision, physical: false }).await.err(), refusal);
+    }
     for (key, value) in [("c", "5"), ("e", "1"), ("a", "4"), ("d", "2"), ("b", "3")] {
         put(&client, key, value).await?;
     }
@@ -177,8 +180,17 @@ async fn large_responses_wait_for_memory_or_come_as_a_stream() -> Result<()> {
     });
     assert_eq!(try_join_all(bytes).await?.iter().sum::<usize>(), (7 * 20) << 20);
 
-    for (limit, keys_only, messages) in [(3, false, 3), (0, true, 1), (20, true, 1)] {
-        let request = RangeRequest { limit, keys_only, ..RangeRequest::prefix("large/") };
+    put(&client, "large/00", vec![99; 1 << 20]).await?;
+    for (limit, keys_only, target, messages) in [
+        (3, false, SortTarget::Key, 3),
+        (10, true, SortTarget::Key, 1),
+        (0, true, SortTarget::Key, 2),
+        (20, true, SortTarget::Key, 2),
+        (3, false, SortTarget::Value, 3),
+        (0, true, SortTarget::Mod, 1),
+    ] {
+        let sort_target = target as i32;
+        let request = RangeRequest { limit, keys_only, sort_target, ..RangeRequest::prefix("large/") };
         let streamed = stream_range(&client, request.clone()).await?;
         ensure!(
             streamed == (client.call(request).await?, messages),

@@ -8,17 +8,20 @@ pub(super) mod counts;
 pub(super) mod delete;
 mod duplicates;
 pub(super) mod keys;
+mod pdqsort;
 pub(super) mod range;
 pub(super) mod reads;
 pub(super) mod steps;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod ties;
 pub(super) mod validate;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumkv_protocol::Version;
 use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::transaction::{Step, Transaction};
 
@@ -107,7 +110,7 @@ impl Service {
         call: &Call,
         request: CompactionRequest,
     ) -> Result<CompactionResponse, Status> {
-        let version = past_version(request.revision).ok_or(Status::COMPACTED)?;
+        let version = Version::new(request.revision.try_into().map_err(|_| Status::COMPACTED)?);
         let result = self.execute(call, Command::Compact { version }).await?;
         Ok(CompactionResponse { header: Some(self.header(result.version)) })
     }

@@ -18,7 +18,7 @@ use crate::status::{Code, Status};
 /// A message ends with the key that reaches this size. Most clients take 4 MiB.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// As in etcd, the first message has so many keys, and each further one twice as many as the last.
+/// The most keys of the first message. As in etcd, each further one may have twice as many, so a client has work soon.
 const FIRST_CHUNK_KEYS: usize = 10;
 
 impl Service {
@@ -31,27 +31,29 @@ impl Service {
         responses: &mut Responses<RangeStreamResponse>,
     ) -> Result<(), Status> {
         check(&request)?;
-        if request.count_only {
-            return responses.send(chunk(self.range(call, request).await?)).await;
+        if request.count_only || request.sort_target != SortTarget::Key as i32 {
+            // etcd sorts each message by itself, and then repeats keys. Its contract is the result of `Range`.
+            let whole = self.range(call, request).await?;
+            return send_in_chunks(whole, responses).await;
         }
-        if !request.serializable {
+        if !self.may_be_stale(&request) {
             self.store.barrier(super::step_deadline(call)).await?;
         }
         let present = self.store.revision_at(self.store.view(call.deadline)?.version());
         let version = past_version(request.revision).unwrap_or(present);
         let projection = if request.keys_only { Projection::Keys } else { Projection::Values };
         let (mut rest, mut sent) = (span(&request.key, &request.range_end), 0);
-        let (mut first_database, mut most) = (None, FIRST_CHUNK_KEYS);
+        let (mut first_database, mut chunk_keys) = (None, FIRST_CHUNK_KEYS);
         loop {
             responses.ready().await;
             let (span, left) = (rest.clone(), limit(&request) - sent);
             let view = self.store.view(call.deadline)?.at(version)?;
             let first_database = *first_database.get_or_insert_with(|| view.database());
             let read = self.read(call, view, Cost::RANGE, move |view, memory| {
-                let (mut kvs, mut bytes, mut has_more) = (Vec::<KeyValue>::new(), 0, false);
+                let (mut kvs, mut bytes, mut has_next) = (Vec::<KeyValue>::new(), 0, false);
                 Keys::new(view).try_scan(&span, Order::Ascending, projection, |item| {
-                    has_more = kvs.len() == most;
-                    if has_more {
+                    has_next = kvs.len() == chunk_keys;
+                    if has_next {
                         return Ok(ControlFlow::Break(()));
                     }
                     let item = item.into();
@@ -65,7 +67,7 @@ impl Service {
                 // After the last message, this is the number of keys beyond the limit.
                 Ok(match rest {
                     Some(rest) if kvs.len() == left => (kvs, ControlFlow::Break(view.count(&rest)?)),
-                    Some(rest) if has_more || bytes >= CHUNK_BYTES => (kvs, ControlFlow::Continue(rest)),
+                    Some(rest) if has_next || bytes >= CHUNK_BYTES => (kvs, ControlFlow::Continue(rest)),
                     _ => (kvs, ControlFlow::Break(0)),
                 })
             });
@@ -75,7 +77,7 @@ impl Service {
             sent += kvs.len();
             match next {
                 ControlFlow::Continue(next) => {
-                    (rest, most) = (next, most.saturating_mul(2));
+                    (rest, chunk_keys) = (next, chunk_keys.saturating_mul(2));
                     responses.send(chunk(RangeResponse { kvs, ..RangeResponse::default() })).await?;
                     call.hold(call.charge());
                 }
@@ -89,6 +91,23 @@ impl Service {
             }
         }
     }
+}
+
+/// Sends a response that is complete. Only the last message has more than keys.
+async fn send_in_chunks(
+    mut whole: RangeResponse,
+    responses: &mut Responses<RangeStreamResponse>,
+) -> Result<(), Status> {
+    let (mut kvs, mut bytes) = (Vec::new(), 0);
+    for item in std::mem::take(&mut whole.kvs) {
+        if bytes >= CHUNK_BYTES {
+            responses.send(chunk(RangeResponse { kvs, ..RangeResponse::default() })).await?;
+            (kvs, bytes) = (Vec::new(), 0);
+        }
+        bytes += Memory::size_of(&item);
+        kvs.push(item);
+    }
+    responses.send(chunk(RangeResponse { kvs, ..whole })).await
 }
 
 fn check(request: &RangeRequest) -> Result<(), Status> {
