@@ -23,7 +23,7 @@ const MAX_PASSWORD_BYTES: usize = 1024;
 const ADD_VERIFIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NO_PASSWORD: &str =
-    "kvd: the password is empty: give one, or add the user with --no-password for a certificate";
+    "kvd: the password of root is empty: give one, or add the user with --no-password for a certificate";
 const LONG_PASSWORD: &str = "kvd: the password is longer than 1,024 bytes";
 const HASHED_PASSWORD: &str = "kvd: hashedPassword must be a bcrypt hash with a cost of at most 16, in Base64, and \
     needs this release on all nodes: give the password itself";
@@ -40,7 +40,7 @@ impl Service {
         check_name(&name, Status::USER_EMPTY)?;
         let verifier = match options {
             Some(options) if options.no_password => None,
-            _ => Some(self.verifier(call, &name, password, &hashed_password).await?),
+            _ => self.verifier(call, &name, password, &hashed_password).await?,
         };
         self.change(call, format!("add user {name}"), |table| match table.user(&name) {
             Some(_) => Err(Status::USER_EXISTS),
@@ -89,7 +89,7 @@ impl Service {
         request: AuthUserChangePasswordRequest,
     ) -> Result<AuthResponse, Status> {
         let AuthUserChangePasswordRequest { name, password, hashed_password } = request;
-        let verifier = Some(self.verifier(call, &name, password, &hashed_password).await?);
+        let verifier = self.verifier(call, &name, password, &hashed_password).await?;
         self.change(call, format!("change the password of user {name}"), |table| {
             Ok(Some(put(table, User { verifier: verifier.clone(), ..existing(table, &name)? })))
         })
@@ -136,13 +136,19 @@ impl Service {
     }
 
     /// The verifier of a new password. Short ones are taken, because etcd's users and their scripts have them.
+    ///
+    /// An empty one has none, so that nobody logs in with it. For `root` it is refused, since an unset variable in a
+    /// script would then lock out the administrator.
     async fn verifier(
         &self,
         call: &Call,
         name: &str,
         password: String,
         hashed: &str,
-    ) -> Result<Hidden, Status> {
+    ) -> Result<Option<Hidden>, Status> {
+        if password.is_empty() && hashed.is_empty() && name != ROOT_USER {
+            return Ok(None);
+        }
         let security = self.accounts.security();
         let hash = Bcrypt::from_base64(hashed);
         let faults = [
@@ -163,7 +169,7 @@ impl Service {
             _ => Verifier::for_secret(&Secret::new(password)).to_text(),
         })
         .await
-        .map(Hidden::new)
+        .map(|text| Some(Hidden::new(text)))
     }
 
     /// Adds a SCRAM verifier to a hash from etcd that the password has just matched, for logins on the native port.

@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::permission::Type;
 use quorumkv_etcd::messages::{
-    AuthUserChangePasswordRequest, AuthUserRevokeRoleRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    MemberListRequest, RangeRequest, WatchCreateRequest, WatchRequest,
+    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserRevokeRoleRequest, LeaseGrantRequest,
+    LeaseKeepAliveRequest, MemberListRequest, RangeRequest, WatchCreateRequest, WatchRequest,
 };
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
@@ -26,7 +26,10 @@ pub(super) async fn last_as_long_as_the_password(cluster: &Cluster) -> Result<Ve
     add_role(&admin, "b", Type::Read, "b/").await?;
     add_user(&admin, "web", FIRST, &["a", "b"]).await?;
     let stranger = connect(cluster, (leader + 2) % 3, None).await?;
-    for (name, password) in [("web", WRONG), ("absent", FIRST)] {
+    let blank = |name: &str| admin.call(AuthUserAddRequest { name: name.into(), ..Default::default() });
+    blank("blank").await?;
+    ensure!(blank("root").await.is_err_and(|status| status.message.contains("is empty")));
+    for (name, password) in [("web", WRONG), ("absent", FIRST), ("blank", "")] {
         ensure!(log_in(&stranger, name, password).await == Err(Status::AUTH_FAILED));
     }
     let token = log_in(&stranger, "web", FIRST).await?;
