@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use kvd_election::{HostPort, HostPortError};
 use quorumkv_etcd::service::RequestLimits;
+use quorumkv_etcd::store::EtcdSettings;
 use quorumkv_secure::Mode;
 use quorumkv_server::settings::{self, Common, SettingError};
 use thiserror::Error;
@@ -26,6 +27,8 @@ pub struct EtcdConfig {
     pub limits: RequestLimits,
     /// How many learners etcd's API may add.
     pub max_learners: usize,
+    /// What etcd's flags change about leases, the quota and removals.
+    pub settings: EtcdSettings,
 }
 
 /// Why the settings of the port for etcd's clients are refused.
@@ -115,7 +118,14 @@ impl EtcdConfig {
             bytes: limit("max-request-bytes", flags.max_request_bytes, RequestLimits::DEFAULT.bytes)?,
             operations: limit("max-txn-ops", flags.max_txn_ops, RequestLimits::DEFAULT.operations)?,
         };
-        Ok(Some(Self { listen, advertise, version, limits, max_learners: 1 }))
+        Ok(Some(Self {
+            listen,
+            advertise,
+            version,
+            limits,
+            max_learners: 1,
+            settings: EtcdSettings::DEFAULT,
+        }))
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 use quorumkv_etcd::store::{
-    Cluster, ClusterMember, Fault, MemberChange, NodeStatus, Pending, PortTraffic, Snapshot,
+    Cluster, ClusterMember, EtcdSettings, Fault, MemberChange, NodeStatus, Pending, PortTraffic, Snapshot,
 };
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::access::Actor;
@@ -41,6 +41,7 @@ pub(crate) struct NodeCluster {
     started: SystemTime,
     /// The most members that may await their promotion.
     max_learners: usize,
+    settings: EtcdSettings,
     /// False once this node is known not to await its promotion. A voter never becomes a learner again.
     may_be_learner: AtomicBool,
     /// The free slots for snapshots. Further ones wait.
@@ -56,6 +57,7 @@ impl NodeCluster {
             url: config.advertise.clone(),
             started: SystemTime::now(),
             max_learners: config.max_learners,
+            settings: config.settings,
             may_be_learner: AtomicBool::new(true),
             exports: Arc::new(Semaphore::new(snapshot::MAX_EXPORTS)),
             size: Mutex::default(),
@@ -130,6 +132,10 @@ fn bounded(deadline: Instant) -> Instant {
 impl Cluster for NodeCluster {
     fn version(&self) -> &str {
         &self.version
+    }
+
+    fn settings(&self) -> EtcdSettings {
+        self.settings
     }
 
     fn status(&self) -> NodeStatus {

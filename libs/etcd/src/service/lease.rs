@@ -9,7 +9,6 @@ use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::command::Command;
 use quorumkv_protocol::lease::{self, LeaseQuery};
-use quorumkv_protocol::queue::FIRST_UNPADDED_LEASE;
 use quorumkv_protocol::range::{KeyValue, Projection};
 use quorumkv_protocol::{LeaseId, Limit, Version};
 
@@ -26,9 +25,6 @@ use crate::messages::{
 use crate::status::Status;
 use crate::store::View;
 
-/// The shortest TTL that etcd grants with its default election timeout, in seconds.
-const MIN_TTL: i64 = 2;
-
 /// The most keep-alives of one stream that are renewed together.
 const MAX_RENEWALS: usize = 1024;
 
@@ -44,10 +40,8 @@ impl Service {
         call: &Call,
         request: LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Status> {
-        // The keys of locks have the same form in all clients only if the id has all its digits.
-        let drawn = FIRST_UNPADDED_LEASE.get().cast_signed()..=i64::MAX;
-        let id = if request.id == 0 { rand::random_range(drawn) } else { request.id };
-        let ttl = request.ttl.max(MIN_TTL);
+        let id = if request.id == 0 { self.lease_ids.next() } else { request.id };
+        let ttl = request.ttl.max(self.cluster.settings().min_lease_ttl);
         let command =
             Command::Grant { lease: lease_id(id), ttl_ms: ttl.cast_unsigned().saturating_mul(1000) };
         command.validate()?;

@@ -41,8 +41,8 @@ impl Service {
             db_size: size,
             // Jobs that defragment etcd look at the difference between the two sizes.
             db_size_in_use: size,
-            // There is no quota. With 0, such jobs would assume etcd's default, or divide by it.
-            db_size_quota: i64::MAX,
+            // The quota refuses no write, so monitors must not see the state come close to it.
+            db_size_quota: self.cluster.settings().quota_bytes.max(size.saturating_mul(2)),
             leader: node.leader.unwrap_or(0),
             raft_index: node.committed.get().max(applied),
             raft_applied_index: applied,

@@ -5,6 +5,7 @@ mod cluster;
 pub(crate) mod health;
 mod kv;
 mod lease;
+mod lease_ids;
 mod limits;
 mod lock;
 mod maintenance;
@@ -20,6 +21,7 @@ use quorumkv_protocol::Version;
 pub(crate) use self::auth::Guarded;
 pub use self::kv::convert::span;
 use self::kv::counts::Counts;
+use self::lease_ids::LeaseIds;
 pub use self::limits::RequestLimits;
 use self::watch::WatchMemory;
 use crate::call::Call;
@@ -36,6 +38,7 @@ pub struct Service {
     cluster: Arc<dyn Cluster>,
     accounts: Arc<dyn Accounts>,
     tokens: RecentTokens,
+    lease_ids: LeaseIds,
     watch_memory: WatchMemory,
     pub(crate) limits: RequestLimits,
 }
@@ -56,6 +59,7 @@ impl Service {
             accounts,
             counts: Arc::default(),
             tokens: RecentTokens::default(),
+            lease_ids: LeaseIds::default(),
             watch_memory: WatchMemory::default(),
             limits,
         }

@@ -16,8 +16,13 @@ use crate::status::Status;
 
 /// The cluster, as one node knows it. Only changes need a leader.
 pub trait Cluster: Send + Sync {
-    /// The version of etcd that the node reports, such as `3.6.0`.
+    /// The version of etcd that the node reports, such as `3.7.0`.
     fn version(&self) -> &str;
+
+    /// The settings that follow from etcd's flags.
+    fn settings(&self) -> EtcdSettings {
+        EtcdSettings::DEFAULT
+    }
 
     /// The node's condition now.
     fn status(&self) -> NodeStatus;
@@ -42,6 +47,22 @@ pub trait Cluster: Send + Sync {
 
     /// The node's metrics under etcd's names, in Prometheus' text format.
     fn metrics<'a>(&'a self, traffic: &'a PortTraffic) -> BoxFuture<'a, String>;
+}
+
+/// The settings of a node that only etcd's command line changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EtcdSettings {
+    /// The shortest TTL that a lease is granted, in seconds.
+    pub min_lease_ttl: i64,
+    /// `--quota-backend-bytes`. It bounds the history, and refuses no write.
+    pub quota_bytes: i64,
+    /// Whether only members with lasting connections count for the quorum after a removal.
+    pub is_strict: bool,
+}
+
+impl EtcdSettings {
+    /// The settings of a node without etcd's command line. The TTL is that of etcd's default election timeout.
+    pub const DEFAULT: Self = Self { min_lease_ttl: 2, quota_bytes: i64::MAX, is_strict: false };
 }
 
 /// A change of the members. Its URLs are not checked yet.

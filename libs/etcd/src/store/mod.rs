@@ -18,7 +18,9 @@ use quorumkv_protocol::{LeaseId, LogIndex, Version};
 
 pub use self::accounts::{Accounts, CurrentRights};
 pub use self::client_requests::ClientRequests;
-pub use self::cluster::{Cluster, ClusterMember, Fault, MemberChange, NodeStatus, PortTraffic, Snapshot};
+pub use self::cluster::{
+    Cluster, ClusterMember, EtcdSettings, Fault, MemberChange, NodeStatus, PortTraffic, Snapshot,
+};
 pub use self::events::{Events, Feed};
 use crate::status::Status;
 

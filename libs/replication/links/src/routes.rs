@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::RwLock;
@@ -115,6 +116,8 @@ pub struct Routes<P = Mutation> {
 #[derive(Debug)]
 struct Connections<P> {
     requests: HashMap<NodeId, Sender<OutgoingFrame<P>>>,
+    /// When each of those connections was opened.
+    opened: HashMap<NodeId, Instant>,
     replies: HashMap<u16, (NodeId, Sender<OutgoingFrame<P>>)>,
     /// The number for the next connection, unless it is taken. Numbers are used again as late as possible.
     next: u16,
@@ -122,7 +125,12 @@ struct Connections<P> {
 
 impl<P> Default for Routes<P> {
     fn default() -> Self {
-        let connections = Connections { requests: HashMap::new(), replies: HashMap::new(), next: 0 };
+        let connections = Connections {
+            requests: HashMap::new(),
+            opened: HashMap::new(),
+            replies: HashMap::new(),
+            next: 0,
+        };
         Self { connections: RwLock::new(connections), traffic: Traffic::default() }
     }
 }
@@ -184,10 +192,17 @@ impl<P: Payload> Routes<P> {
         self.connections.read().requests.contains_key(&node)
     }
 
+    /// For how long this node's connection to another has been open, if it is.
+    pub fn connected_for(&self, node: NodeId) -> Option<Duration> {
+        self.connections.read().opened.get(&node).map(Instant::elapsed)
+    }
+
     /// From now on, requests to the node go over this connection, until it ends.
     pub fn connect(self: &Arc<Self>, node: NodeId) -> (Outbound<P>, Receiver<OutgoingFrame<P>>) {
         let (sender, requests) = channel(QUEUED_MESSAGES);
-        self.connections.write().requests.insert(node, sender.clone());
+        let mut connections = self.connections.write();
+        connections.requests.insert(node, sender.clone());
+        connections.opened.insert(node, Instant::now());
         (Outbound { routes: Arc::clone(self), node, sender }, requests)
     }
 
@@ -219,9 +234,10 @@ pub struct Outbound<P = Mutation> {
 
 impl<P> Drop for Outbound<P> {
     fn drop(&mut self) {
-        let requests = &mut self.routes.connections.write().requests;
+        let Connections { requests, opened, .. } = &mut *self.routes.connections.write();
         if requests.get(&self.node).is_some_and(|sender| sender.same_channel(&self.sender)) {
             requests.remove(&self.node);
+            opened.remove(&self.node);
         }
     }
 }

@@ -174,6 +174,10 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
         etcd.max_learners = most;
     }
 
+    if let Some(etcd) = &mut config.etcd {
+        etcd.settings = tuning::settings(given);
+    }
+
     let base = config.common.security.settings().clone();
     if member.url.is_tls {
         config.common.security = Side::Peer.security(given, &member.dir, base)?;

@@ -1,4 +1,4 @@
-//! Every flag of etcd 3.4 to 3.6, and what kvd does with it. A test keeps docs/reference/etcd-command-line.md equal.
+//! Every flag of etcd 3.4 to 3.7, and what kvd does with it. A test keeps docs/reference/etcd-command-line.md equal.
 
 use self::Class::{Honoured, Refused, RefusedWithoutData, WithoutEffect};
 use super::syntax::Kind::{self, Count, Integer, Obsolete, OneOf, Switch, Text, Time};
@@ -158,6 +158,11 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: Honoured,
+        note: "A member is removed only if a quorum of the others has been connected for five seconds",
+        flags: &[("strict-reconfig-check", Switch)],
+    },
+    Group {
+        class: Honoured,
         note: "At least 100ms",
         flags: &[
             ("watch-progress-notify-interval", Time),
@@ -250,11 +255,6 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: WithoutEffect,
-        note: "kvd applies its own checks to changes of members",
-        flags: &[("strict-reconfig-check", Switch)],
-    },
-    Group {
-        class: WithoutEffect,
         note: "kvd sets its own socket options and keepalives",
         flags: &[
             ("grpc-keepalive-interval", Time),
@@ -344,7 +344,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: WithoutEffect,
-        note: "kvd serves only the v3 API, as etcd 3.6 does",
+        note: "kvd serves only the v3 API, as etcd does from 3.6 on",
         flags: &[("enable-v2", Switch)],
     },
     Group {

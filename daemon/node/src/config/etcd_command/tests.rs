@@ -275,6 +275,18 @@ fn history_is_compacted_only_for_space_unless_a_flag_asks_for_more() {
 }
 
 #[test]
+fn the_shortest_lease_the_quota_and_the_strict_check_follow_their_flags() {
+    let settings = |line| {
+        let settings = config(line).etcd.unwrap().settings;
+        (settings.min_lease_ttl, settings.quota_bytes, settings.is_strict)
+    };
+    assert_eq!([settings(""), settings("--quota-backend-bytes=0")], [(2, 2 << 30, true); 2]);
+    assert_eq!(settings("--election-timeout=5000 --quota-backend-bytes=99"), (8, 99, true));
+    let line = "--election-timeout=500 --quota-backend-bytes=-1 --strict-reconfig-check=false";
+    assert_eq!(settings(line), (1, i64::MAX, false));
+}
+
+#[test]
 fn the_peer_port_serves_keys_only_to_those_who_reach_a_plain_client_port() {
     for (line, is_open) in [
         ("", true),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Command, FromArgMatches};
+use quorumkv_etcd::store::EtcdSettings;
 use quorumkv_protocol::history::Retention;
 use quorumkv_server::logging::LogFormat;
 use quorumkv_server::settings::Time;
@@ -90,6 +91,22 @@ fn log_level(given: &Given) -> Result<String, CommandError> {
         "debug" | "info" | "warn" | "warning" | "error" => Ok(level),
         "dpanic" | "panic" | "fatal" => Ok("error".to_owned()),
         _ => Err(invalid("log-level", "it must be debug, info, warn, error, panic or fatal")),
+    }
+}
+
+pub(super) fn settings(given: &Given) -> EtcdSettings {
+    // A lease has to outlast an election, so etcd grants at least one and a half timeouts.
+    let election_ms = given.number("election-timeout", u32::MAX).unwrap_or(1000);
+    let min_lease_ttl = i64::from(election_ms.saturating_mul(3).div_ceil(2000));
+    let quota_bytes = match given.number("quota-backend-bytes", i64::MAX) {
+        None | Some(0) => Retention::default().max_bytes.cast_signed(),
+        Some(..0) => i64::MAX,
+        Some(bytes) => bytes,
+    };
+    EtcdSettings {
+        min_lease_ttl,
+        quota_bytes,
+        is_strict: given.switch("strict-reconfig-check") != Some(false),
     }
 }
 

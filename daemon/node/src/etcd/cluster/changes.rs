@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_etcd::store::MemberChange;
 use quorumkv_protocol::access::Actor;
-use quorumkv_protocol::membership::{Change, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal};
+use quorumkv_protocol::membership::{
+    Change, Configuration, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal,
+};
 use quorumkv_protocol::{Certainty, NodeId, Response};
 use tokio::time::{timeout, timeout_at};
 
@@ -16,6 +18,9 @@ use crate::shared::{Event, LeaderOperation, Leadership, change_request};
 
 /// How often a successor is nominated. It may not have caught up or enrolled at first.
 const NOMINATION_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a member has to be connected before the strict check counts on it: etcd's `HealthInterval`.
+const STEADY_CONNECTION: Duration = Duration::from_secs(5);
 
 impl NodeCluster {
     pub(super) async fn change_members(
@@ -68,6 +73,13 @@ impl NodeCluster {
             }
             Change::Promote(id) if latest.member(*id).is_some() && !is_listed_as_learner(latest, *id) => {
                 Err(Status::NOT_A_LEARNER)
+            }
+            Change::Remove(id) if self.settings.is_strict => {
+                let connected_for = |node: NodeId| match node == self.node.id {
+                    true => Some(Duration::MAX),
+                    false => self.node.routes.connected_for(node),
+                };
+                check_removal(latest, *id, connected_for)
             }
             _ => Ok(()),
         }
@@ -139,6 +151,27 @@ impl NodeCluster {
     }
 }
 
+/// Refuses to give up a voter that is up, if the quorum would then depend on a member that has only just come back.
+///
+/// An addition needs no such check, since a new member votes only when it has caught up.
+fn check_removal(
+    configuration: &Configuration,
+    removed: NodeId,
+    connected_for: impl Fn(NodeId) -> Option<Duration>,
+) -> Result<(), Status> {
+    if !configuration.is_voter(removed) || connected_for(removed).is_none() {
+        return Ok(());
+    }
+    let others = configuration.voters.iter().map(|voter| voter.node).filter(|&node| node != removed);
+    let steady = others.clone().filter(|&node| connected_for(node) >= Some(STEADY_CONNECTION)).count();
+    // The leader refuses the removal of the last voter, with another error.
+    if configuration.voters.len() == 1 || steady > others.count() / 2 {
+        Ok(())
+    } else {
+        Err(Status::UNHEALTHY)
+    }
+}
+
 /// The native change, and the member that it is about.
 fn translate(change: MemberChange) -> Result<(NodeId, Change), Status> {
     let add = |intent: Intent, address| {
@@ -179,5 +212,26 @@ fn status_of(refusal: &Refusal) -> Status {
             Code::FailedPrecondition,
             format!("kvd: the cluster has {MAX_MEMBERS} members already, or its leader needs an upgrade"),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_is_up_is_removed_only_beside_a_steady_quorum() {
+        let is_removed = |seconds: &[Option<u64>]| {
+            let (nodes, connections) =
+                ((1..).map(NodeId::new), seconds.iter().map(|it| it.map(Duration::from_secs)));
+            let voters =
+                nodes.clone().take(seconds.len()).map(|node| Member { node, address: node.to_string() });
+            let connected_for =
+                |node: NodeId| nodes.clone().zip(connections.clone()).find(|it| it.0 == node)?.1;
+            check_removal(&Configuration::first(voters.collect()), NodeId::new(1), connected_for).is_ok()
+        };
+        assert!(is_removed(&[Some(0), Some(5), Some(9)]) && !is_removed(&[Some(9), Some(4), Some(9)]));
+        assert!(is_removed(&[None, Some(0), Some(0)]) && !is_removed(&[Some(9), None, Some(9)]));
+        assert!(is_removed(&[Some(9), Some(0), Some(9), Some(9)]) && is_removed(&[Some(0)]));
     }
 }
