@@ -11,8 +11,9 @@ use thiserror::Error;
 
 use super::flags::{Flags, ListenAddress};
 
-/// The default of `--etcd-version`. Kubernetes serves consistent lists from its cache only from 3.5.13 on.
-pub(super) const VERSION: &str = "3.6.0";
+/// The default of `--etcd-version`: the newest release whose API is served. Kubernetes serves consistent lists from its
+/// cache only from 3.5.13 on, and kubeadm refuses an external etcd below 3.5.24.
+pub(super) const VERSION: &str = "3.7.0";
 
 /// The checked settings of the port for etcd's clients.
 #[derive(Clone, PartialEq, Eq, Debug)]

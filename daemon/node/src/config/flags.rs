@@ -108,7 +108,7 @@ pub struct Flags {
     /// URL at which etcd's clients reach this node, for the member list [default: that of --etcd-listen]
     #[arg(long, value_name = "URL")]
     pub etcd_advertise: Option<String>,
-    /// Version that the node reports to etcd's clients [default: 3.6.0]
+    /// Version that the node reports to etcd's clients [default: 3.7.0]
     #[arg(long, value_name = "X.Y.Z")]
     pub etcd_version: Option<String>,
     /// Size of the largest request of etcd's clients; values above 67108864 count as that [default: 1572864]

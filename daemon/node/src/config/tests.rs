@@ -128,7 +128,7 @@ fn a_wrong_setting_of_the_etcd_port_is_explained() {
         (&["--etcd-listen", "kv1:2379"], "--etcd-advertise"),
         (&["--etcd-listen", "6000"], "that of --admin-port"),
         (&["--etcd-listen", "0"], "1 to 65535"),
-        (&["--etcd-listen", "2379", "--etcd-version", "3.6"], "such as 3.6.0"),
+        (&["--etcd-listen", "2379", "--etcd-version", "3.6"], "such as 3.7.0"),
         (&["--etcd-listen", "2379", "--max-txn-ops", "0"], "--max-txn-ops must be at least 1"),
         (&["--max-request-bytes", "9"], "without --etcd-listen"),
         (&["--etcd-advertise", "kv1:2379"], "without --etcd-listen"),

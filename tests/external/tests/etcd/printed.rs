@@ -12,7 +12,7 @@ async fn the_lines_of_kvd_dev_work() -> Result<()> {
     let printed = dev.printed();
     let lines = printed.lines().filter(|line| line.starts_with("  etcdctl ") || line.starts_with("  curl "));
     let lines: Vec<&str> = lines.collect();
-    let expected = ["OK\n", "greeting\nhello\n", " 3.6.0 ", r#"{"header":{"#, r#""value":"aGVsbG8=""#];
+    let expected = ["OK\n", "greeting\nhello\n", " 3.7.0 ", r#"{"header":{"#, r#""value":"aGVsbG8=""#];
     ensure!(lines.len() == expected.len(), "{printed}");
     for (line, expected) in lines.into_iter().zip(expected) {
         let output = String::from_utf8(paste(line)?.stdout)?;

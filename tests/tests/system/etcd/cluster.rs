@@ -74,7 +74,7 @@ async fn headers_status_and_members_agree_on_the_ids_of_kvctl() -> Result<()> {
             );
             ensure!(listed.iter().any(|member| member.id == status.leader), "{listed:?}");
             ensure!(
-                status.version == "3.6.0" && status.errors.is_empty() && !status.is_learner,
+                status.version == "3.7.0" && status.errors.is_empty() && !status.is_learner,
                 "{status:?}"
             );
             ensure!(status.db_size > 0 && status.db_size_in_use == status.db_size, "{status:?}");

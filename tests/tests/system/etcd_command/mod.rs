@@ -31,7 +31,7 @@ async fn enable_auth(client: &Client) -> Result<()> {
 #[test]
 fn both_names_print_the_version_and_exit_as_etcd_does() -> Result<()> {
     let version = run(etcd()?.arg("-version"))?;
-    ensure!(version.starts_with("etcd Version: 3.6.0\n") && version.contains("kvd"), "{version}");
+    ensure!(version.starts_with("etcd Version: 3.7.0\n") && version.contains("kvd"), "{version}");
     assert_eq!(run(Command::new(kvd_binary()?).args(["etcd", "--version"]))?, version);
     for (flag, status) in [("-h", 0), ("--proxy=on", 1), ("--config-file=/nowhere", 1), ("--port=1", 2)] {
         assert_eq!(etcd()?.arg(flag).output()?.status.code(), Some(status), "{flag}");
