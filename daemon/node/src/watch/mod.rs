@@ -194,8 +194,10 @@ impl Hub {
 impl ApplyObserver for Hub {
     fn applied(&self, entries: &[Arc<Entry>]) {
         for entry in entries {
+            // No compaction logs a mark of zero: that entry has turned history on.
             if let [Control::Settings(settings)] = entry.controls()
                 && entry.completion().is_some()
+                && settings.compacted > Version::ZERO
             {
                 self.request_mark(settings.compacted);
             }
