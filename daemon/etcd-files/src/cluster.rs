@@ -1,6 +1,7 @@
 //! The members of a cluster, and the keys of its v2 API: both are in the last `.snap` file and the entries after it.
 //!
 //! The database has a list of members too, but etcd 3.4 leaves those of the old cluster in it at a restore.
+//! So that list counts only where the `.snap` file is missing, which etcd 3.7 no longer reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,6 +84,20 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Adds a row of the database's members.
+    pub(crate) fn add_stored(&mut self, id: &[u8], json: &[u8]) -> Result<(), Defect> {
+        let (id, MemberJson { name, peer_urls, is_learner, .. }) =
+            (parse_id(id)?, serde_json::from_slice(json)?);
+        self.members.insert(id, Member { id, name, peer_urls: peer_urls.unwrap_or_default(), is_learner });
+        Ok(())
+    }
+
+    /// Adds the id of a removed member.
+    pub(crate) fn add_removed(&mut self, id: &[u8]) -> Result<(), Defect> {
+        self.removed.insert(parse_id(id)?);
+        Ok(())
+    }
+
     /// Applies an entry. The database knows the `admitted` ids as present or former members.
     pub(crate) fn apply(&mut self, payload: Payload, admitted: &BTreeSet<u64>) -> Result<(), Defect> {
         match payload {
@@ -141,22 +156,21 @@ impl Cluster {
 
     /// The store has the cluster's own data under `/0`, and the clients' keys under `/1`.
     fn set(&mut self, path: &str, value: &[u8]) -> Result<(), Defect> {
-        let parse = |id| u64::from_str_radix(id, 16).map_err(|_| damaged("the id of a member is invalid"));
         match *Vec::from_iter(path.splitn(5, '/')) {
-            ["", "0", "members", id, "raftAttributes"] => {
-                let (id, MemberJson { name, peer_urls, is_learner, .. }) =
-                    (parse(id)?, serde_json::from_slice(value)?);
-                self.members
-                    .insert(id, Member { id, name, peer_urls: peer_urls.unwrap_or_default(), is_learner });
-            }
+            ["", "0", "members", id, "raftAttributes"] => self.add_stored(id.as_bytes(), value)?,
             ["", "0", "members", id, "attributes"] => {
                 let MemberJson { name, .. } = serde_json::from_slice(value)?;
-                self.members.entry(parse(id)?).and_modify(|member| member.name = name);
+                self.members.entry(parse_id(id.as_bytes())?).and_modify(|member| member.name = name);
             }
-            ["", "0", "removed_members", id] => self.removed.extend([parse(id)?]),
+            ["", "0", "removed_members", id] => self.add_removed(id.as_bytes())?,
             ["", "1", _, ..] => self.v2_keys.extend([path["/1".len()..].to_owned()]),
             _ => {}
         }
         Ok(())
     }
+}
+
+fn parse_id(hexadecimal: &[u8]) -> Result<u64, Defect> {
+    u64::from_str_radix(&String::from_utf8_lossy(hexadecimal), 16)
+        .map_err(|_| damaged("the id of a member is invalid"))
 }

@@ -10,6 +10,7 @@ use prost::Message;
 use quorumkv_etcd::messages::{AlarmMember, KeyValue};
 
 use crate::bolt::{Reader, Rows};
+use crate::cluster::Cluster;
 use crate::error::{Defect, FileError, damaged, in_file};
 use crate::schema::{self, Change, Lease, Metadata, Role, RowKey, User};
 use crate::snapshot::Hashing;
@@ -32,6 +33,8 @@ pub struct Database {
     pub(crate) consistent_index: u64,
     /// The ids of the present and former members. After a restore by etcd 3.4, it has the old cluster's too.
     pub(crate) member_ids: BTreeSet<u64>,
+    /// The minor version of etcd whose schema it has. Databases state that from 3.6 on.
+    pub(crate) schema: Option<u8>,
     name: PathBuf,
     reader: Reader,
 }
@@ -73,11 +76,21 @@ impl Database {
         if changes.is_empty() { Ok(()) } else { visit(current, changes) }
     }
 
+    /// The members as of the consistent index.
+    pub(crate) fn cluster(&self) -> Result<Cluster, FileError> {
+        let mut cluster = Cluster::default();
+        each_row(&self.reader, schema::MEMBERS, |id, json| cluster.add_stored(id, json))
+            .and_then(|()| each_row(&self.reader, schema::REMOVED_MEMBERS, |id, _| cluster.add_removed(id)))
+            .map_err(in_file(&self.name))?;
+        Ok(cluster)
+    }
+
     fn read(file: File, name: &Path) -> Result<Self, Defect> {
         lock(&file)?;
         let reader = Reader::open(file)?;
         let has_checksum = verify(reader.file())?;
         let (mut compacted, mut consistent_index, mut member_ids) = (0, 0, BTreeSet::new());
+        let mut version = None;
         let mut meta = required(&reader, schema::META)?;
         while let Some((key, value)) = meta.next_row()? {
             match &*key {
@@ -86,9 +99,7 @@ impl Database {
                 schema::FINISHED_COMPACTION | schema::SCHEDULED_COMPACTION => {
                     compacted = RowKey::decode(&value)?.revision.max(compacted);
                 }
-                schema::STORAGE_VERSION if !matches!(*value, [b'3', b'.', b'4'..=b'6', b'.', ..]) => {
-                    return Err(Defect::Newer(value[..value.len().min(20)].escape_ascii().to_string()));
-                }
+                schema::STORAGE_VERSION => version = Some(minor_version(&value)?),
                 _ => {}
             }
         }
@@ -108,6 +119,7 @@ impl Database {
             has_checksum,
             consistent_index,
             member_ids,
+            schema: version,
             name: name.to_owned(),
             reader,
         })
@@ -216,4 +228,22 @@ fn change(RowKey { revision, is_delete, .. }: RowKey, value: Bytes) -> Result<(u
 
 fn number(value: &[u8]) -> Result<u64, Defect> {
     value.try_into().map(u64::from_be_bytes).map_err(|_| damaged("a number is invalid"))
+}
+
+fn minor_version(value: &[u8]) -> Result<u8, Defect> {
+    match *value {
+        [b'3', b'.', digit @ b'4'..=b'7', b'.', ..] => Ok(digit - b'0'),
+        _ => Err(Defect::Newer(value[..value.len().min(20)].escape_ascii().to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_schemas_are_read() {
+        let read = ["3.6.0", "3.7.0", "3.8.0", "3.70.0", "4.4.0"].map(|it| minor_version(it.as_bytes()).ok());
+        assert_eq!(read, [Some(6), Some(7), None, None, None]);
+    }
 }

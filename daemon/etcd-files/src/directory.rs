@@ -3,7 +3,7 @@
 //! | Path in `member/` | Holds |
 //! |---|---|
 //! | `snap/db` | the database, which lags the log |
-//! | `snap/TERM-INDEX.snap` | the members at an entry |
+//! | `snap/TERM-INDEX.snap` | the members at an entry; etcd 3.7 starts without it |
 //! | `snap/INDEX.snap.db` | a database from the leader, which has not replaced `db` yet |
 //! | `wal/` | the log, unless `--wal-dir` names another folder |
 
@@ -113,7 +113,7 @@ impl Directory {
                 format!("it ends at entry {index}, and the database has {}", database.consistent_index);
             return Err(damaged(what).of(paths.last_segment()));
         }
-        let (snapshot, mut cluster) = last_snapshot(&snap, &log)?;
+        let (snapshot, mut cluster) = last_members(&snap, &log, &database)?;
         log.entries(snapshot, |path, entry| {
             entry
                 .payload()
@@ -140,8 +140,9 @@ impl Directory {
     /// # Errors
     /// That of `keys`, or see [`Defect`].
     pub fn replay<K: Keys<Error: From<FileError>>>(self, keys: &mut K) -> Result<(u64, Metadata), K::Error> {
-        let Database { metadata, revision, consistent_index, .. } = self.database;
-        let mut replay = Replay { keys, metadata, revision, is_undecided: false };
+        let Database { metadata, revision, consistent_index, schema, .. } = self.database;
+        let mut replay =
+            Replay { keys, metadata, revision, has_latest_rules: schema >= Some(7), is_undecided: false };
         if self.position.1 > consistent_index {
             self.log.entries((self.snapshot.0, consistent_index), |path, entry| {
                 let index = entry.index;
@@ -159,10 +160,17 @@ impl Directory {
     }
 }
 
-/// The last snapshot that the log names, or the empty one before its first entry.
-fn last_snapshot(snap: &Path, log: &Log) -> Result<((u64, u64), Cluster), FileError> {
+/// The members, with the term and the index after which the log changes them: those of the last snapshot that
+/// the log names, or none before its first entry.
+fn last_members(snap: &Path, log: &Log, database: &Database) -> Result<((u64, u64), Cluster), FileError> {
     let Some(&(term, index @ 1..)) = log.snapshots.last() else { return Ok(Default::default()) };
     let path = snap.join(format!("{term:016x}-{index:016x}.snap"));
-    let file = fs::read(&path).map_err(in_file(&path))?;
-    Ok(((term, index), Cluster::decode(file.into()).map_err(in_file(&path))?))
+    match fs::read(&path).map_err(Defect::from).and_then(|file| Cluster::decode(file.into())) {
+        Ok(cluster) => Ok(((term, index), cluster)),
+        // From 3.6 on, the database has the right members, and there are no keys of the v2 API.
+        Err(_) if database.schema >= Some(6) => {
+            Ok(((term, database.consistent_index.max(index)), database.cluster()?))
+        }
+        Err(defect) => Err(defect.of(&path)),
+    }
 }

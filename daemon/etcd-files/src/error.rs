@@ -36,7 +36,7 @@ pub enum Defect {
     #[error("is damaged: {0}; use another copy")]
     Damaged(String),
     /// It has a later storage version.
-    #[error("is from etcd {0}, and only 3.4 to 3.6 can be read: use `kvd restore --from-etcd URL`")]
+    #[error("is from etcd {0}, and only 3.4 to 3.7 can be read: use `kvd restore --from-etcd URL`")]
     Newer(String),
     /// etcd holds its lock.
     #[error("is in use by a running etcd: stop that first")]

@@ -135,7 +135,13 @@ fn requests_of(
 }
 
 fn after_setup(keys: &mut Model) -> Replay<'_, Model> {
-    let mut replay = Replay { keys, metadata: Metadata::default(), revision: 1, is_undecided: false };
+    let mut replay = Replay {
+        keys,
+        metadata: Metadata::default(),
+        revision: 1,
+        has_latest_rules: false,
+        is_undecided: false,
+    };
     setup().into_iter().for_each(|request| replay.apply(request).unwrap());
     assert!(replay.metadata.auth.is_enabled && replay.keys.len() == 1);
     replay

@@ -1,4 +1,4 @@
-//! etcd's files, of versions 3.4 to 3.6: its snapshots, its database and its write-ahead log
+//! etcd's files, of versions 3.4 to 3.7: its snapshots, its database and its write-ahead log
 //! (docs/design/etcd-files.md). Nothing here changes a file of etcd, and memory does not grow with the keys.
 //!
 //! | To | Use |

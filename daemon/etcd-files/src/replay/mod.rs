@@ -49,6 +49,9 @@ pub(crate) struct Replay<'a, K> {
     pub(crate) keys: &'a mut K,
     pub(crate) metadata: Metadata,
     pub(crate) revision: u64,
+    /// Whether etcd 3.7 has applied the log. Within earlier versions, patch releases have changed the
+    /// permissions.
+    pub(crate) has_latest_rules: bool,
     /// Whether releases of etcd disagree about a request, so that the keys must not be used.
     pub(crate) is_undecided: bool,
 }
@@ -93,9 +96,11 @@ impl<K: Keys> Replay<'_, K> {
                 }
             }
             Write::Revoke(request) => {
-                let is_permitted = self.may_use(request.id, &rights)?;
                 // Only later releases let an administrator with an outdated token pass.
-                self.is_undecided |= !is_permitted && self.metadata.auth.is_admin(&caller.name);
+                let is_admin = self.metadata.auth.is_admin(&caller.name);
+                let is_permitted =
+                    (is_admin && self.has_latest_rules) || self.may_use(request.id, &rights)?;
+                self.is_undecided |= !is_permitted && is_admin;
                 if is_permitted && self.metadata.leases.remove(&request.id).is_some() {
                     self.commit(self.keys.attached(request.id)?.into_iter().map(Change::Delete).collect())?;
                 }

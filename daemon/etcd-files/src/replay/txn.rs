@@ -48,6 +48,9 @@ impl<K: Keys> Replay<'_, K> {
 
     /// Whether earlier patch releases admit a transaction: they check only the key of a put, and no nested transaction.
     fn was_admitted(&self, request: &Request, rights: &Rights) -> Result<bool, K::Error> {
+        if self.has_latest_rules {
+            return Ok(false);
+        }
         let Request::RequestTxn(mut txn) = request.clone() else { return Ok(false) };
         for operation in txn.success.iter_mut().chain(&mut txn.failure) {
             match &mut operation.request {
