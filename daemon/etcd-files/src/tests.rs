@@ -9,8 +9,8 @@ use prost::Message;
 use quorumkv_etcd::messages::{KeyValue, PutRequest};
 use quorumkv_protocol::range::Span;
 
-use crate::raft::{ConfChange, Entry, InternalRequest, Record, Write};
-use crate::wal::{CHECKSUM, ENTRY};
+use crate::raft::{ConfChange, Entry, HardState, InternalRequest, Record, Write};
+use crate::wal::{CHECKSUM, ENTRY, HARD_STATE};
 use crate::{Change, Database, Directory, FileError, Keys, Lease, Member, Metadata, Paths, SnapshotWriter};
 
 pub(crate) type Model = BTreeMap<Bytes, KeyValue>;
@@ -153,6 +153,30 @@ fn a_torn_last_record_is_dropped_and_a_changed_one_is_refused() {
     assert!(replay(&log).unwrap_err().to_string().contains(".wal is damaged"));
     log[1024..].fill(0);
     assert_eq!(replay(&log).unwrap().0, ["a"]);
+}
+
+#[test]
+fn damage_that_looks_like_the_end_is_refused_if_a_record_follows() {
+    let entry = |index, key| (ENTRY, put(1, index, key).encode_to_vec());
+    let second = segment(&[put(1, 1, "a")]).len();
+    let damages: [&dyn Fn(&mut [u8]); 4] = [
+        &|log| log[1024..1200].fill(0),
+        &|log| log[second..second + 8].fill(0),
+        // The record takes in the unused space, or exceeds the file.
+        &|log| log[second + 1] ^= 0x10,
+        &|log| log[second + 2] ^= 0x10,
+    ];
+    for next in [entry(3, "c"), (HARD_STATE, HardState { commit: 2 }.encode_to_vec())] {
+        for damage in damages {
+            let mut log = segment_of([entry(1, "a"), entry(2, "b"), next.clone()].into_iter());
+            log.resize(16 << 10, 0);
+            damage(&mut log);
+            assert!(replay(&log).unwrap_err().to_string().contains(".wal is damaged"));
+        }
+    }
+    let mut log = segment(&[put(1, 1, "a"), put(1, 2, "b"), put(1, 3, "c"), put(1, 4, "d")]);
+    log[1024..1536].fill(0);
+    assert!(replay(&log).unwrap_err().to_string().contains("although another follows"));
 }
 
 #[test]

@@ -2,9 +2,13 @@
 //!
 //! The log is only appended to: an entry replaces the earlier ones from its index on. A first pass finds these places,
 //! so that later passes can skip the replaced entries without holding any.
+//!
+//! A record is torn if the file ends within it, or if one of its sectors has only zeros. A lost block, or a
+//! wrong length, looks the same. So the log may end with such a record only if no other follows it.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -16,7 +20,7 @@ use crate::raft::{Entry, HardState, Identity, Record, SnapshotMark};
 // The kinds of records.
 const IDENTITY: i64 = 1;
 pub(crate) const ENTRY: i64 = 2;
-const HARD_STATE: i64 = 3;
+pub(crate) const HARD_STATE: i64 = 3;
 pub(crate) const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
@@ -25,6 +29,9 @@ const SECTOR_BYTES: usize = 512;
 
 /// Twice the largest request that kvd can hold.
 const MAX_RECORD_BYTES: usize = 128 << 20;
+
+/// The bytes that are searched for records at once.
+const SEARCH_BYTES: usize = 64 << 10;
 
 /// A log whose checksums have matched.
 #[derive(Debug, Default)]
@@ -44,9 +51,8 @@ pub(crate) struct Log {
 /// The result of a read from a segment.
 enum Frame {
     Record(Record),
-    /// The preallocated zeros begin.
-    Unused,
-    EndOfFile,
+    /// The file ends, or its preallocated zeros begin.
+    End,
     /// The record was written only in part.
     Torn,
 }
@@ -91,7 +97,9 @@ impl Log {
             }
             Ok(())
         };
-        let has_clean_end = each_record(&segments, |path, record| add(record).map_err(in_file(path)))?;
+        let end = each_record(&segments, |path, record| add(record).map_err(in_file(path)))?;
+        let last = segments.last().expect("there is a segment");
+        let has_clean_end = check_end(last, end).map_err(in_file(last))?;
         log.snapshots.retain(|&(_, index)| index <= commit);
         log.snapshots.sort_unstable();
         Ok(Self { has_clean_end, segments, ..log })
@@ -129,16 +137,16 @@ impl Log {
     }
 }
 
-/// Returns whether the log has a clean end.
+/// Returns the offset after the last record of the last segment.
 fn each_record<E: From<FileError>>(
     segments: &[PathBuf],
     mut visit: impl FnMut(&Path, Record) -> Result<(), E>,
-) -> Result<bool, E> {
-    let (mut checksum, mut is_clean) = (None, false);
+) -> Result<u64, E> {
+    let (mut checksum, mut end) = (None, 0);
     for path in segments {
         let (mut file, mut offset) =
             (BufReader::with_capacity(256 << 10, File::open(path).map_err(in_file(path))?), 0);
-        is_clean = loop {
+        end = loop {
             match read_frame(&mut file, &mut offset, checksum).map_err(in_file(path))? {
                 Frame::Record(record) => {
                     checksum = Some(record.checksum);
@@ -151,38 +159,75 @@ fn each_record<E: From<FileError>>(
                         .of(path)
                         .into());
                 }
-                Frame::Torn | Frame::EndOfFile => break false,
-                Frame::Unused => break has_only_zeros(&mut file).map_err(in_file(path))?,
+                Frame::Torn | Frame::End => break offset as u64,
             }
         };
     }
-    Ok(is_clean)
+    Ok(end)
 }
 
-/// Whether the next megabyte is unused too, as opposed to a lost block amid the records.
-fn has_only_zeros(file: &mut impl Read) -> io::Result<bool> {
-    let mut rest = Vec::new();
-    file.take(1 << 20).read_to_end(&mut rest)?;
-    Ok(rest == vec![0; rest.len()])
+/// Fails if a record follows the place at which the log seems to end. Returns whether unused space follows,
+/// and nothing else.
+fn check_end(path: &Path, end: u64) -> Result<bool, Defect> {
+    let (file, zeros) = (File::open(path)?, vec![0; SEARCH_BYTES]);
+    let (length, mut block) = (file.metadata()?.len(), zeros.clone());
+    let mut is_unused = length >= end + 8;
+    for start in (end..length).step_by(SEARCH_BYTES) {
+        let block = &mut block[..usize::try_from(length - start).unwrap_or(usize::MAX).min(SEARCH_BYTES)];
+        file.read_exact_at(block, start)?;
+        if *block == zeros[..block.len()] {
+            continue;
+        }
+        is_unused = false;
+        for (at, head) in (start..).step_by(8).zip(block.as_chunks::<8>().0).filter(|(at, _)| *at > end) {
+            if let Some((bytes, _)) = frame_size(*head)
+                && at + 8 + bytes as u64 <= length
+                && begins_record(&file, at + 8, bytes)?
+            {
+                let what =
+                    format!("the record at byte {end} is invalid, although another follows at byte {at}");
+                return Err(damaged(what));
+            }
+        }
+    }
+    Ok(is_unused)
+}
+
+/// Whether the fields at an offset are those of a record with this length. Its checksum needs the record
+/// before it.
+fn begins_record(file: &File, offset: u64, length: usize) -> io::Result<bool> {
+    let mut start = [0; 16];
+    let start = &mut start[..length.min(16)];
+    file.read_exact_at(start, offset)?;
+    let [0x08, 1..=5, 0x10, rest @ ..] = &*start else { return Ok(false) };
+    let Some(checksum_end) = rest.iter().position(|byte| *byte < 0x80) else { return Ok(false) };
+    let [0x1a, rest @ ..] = &rest[checksum_end + 1..] else { return Ok(false) };
+    let mut rest = rest;
+    let data = prost::decode_length_delimiter(&mut rest).ok();
+    Ok(data == Some(length - (start.len() - rest.len())))
+}
+
+/// The lengths of a record and of its padding to a multiple of eight, if these bytes can precede one.
+fn frame_size(mut head: [u8; 8]) -> Option<(usize, usize)> {
+    let padding = usize::from(std::mem::take(&mut head[7]) & 7);
+    let length = usize::try_from(u64::from_le_bytes(head)).ok()?;
+    ((1..=MAX_RECORD_BYTES).contains(&length) && (length + padding).is_multiple_of(8))
+        .then_some((length, padding))
 }
 
 /// `previous` is the checksum of the record before, if that is still there.
 fn read_frame(file: &mut impl Read, offset: &mut usize, previous: Option<u32>) -> Result<Frame, Defect> {
     let mut head = [0; 8];
     match file.read_exact(&mut head) {
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Frame::EndOfFile),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Frame::End),
         read => read?,
     }
     if head == [0; 8] {
-        return Ok(Frame::Unused);
+        return Ok(Frame::End);
     }
     let invalid =
         || damaged(format!("the record at byte {offset} is invalid, or does not follow the one before"));
-    // The last byte has the length of the padding to a multiple of eight.
-    let padding = usize::from(std::mem::take(&mut head[7]) & 7);
-    let length = usize::try_from(u64::from_le_bytes(head)).ok();
-    let length = length.filter(|length| *length <= MAX_RECORD_BYTES && (length + padding).is_multiple_of(8));
-    let length = length.ok_or_else(invalid)?;
+    let (length, padding) = frame_size(head).ok_or_else(invalid)?;
     let mut body = Vec::with_capacity((length + padding).min(1 << 20));
     if file.take((length + padding) as u64).read_to_end(&mut body)? < length + padding {
         return Ok(Frame::Torn);
