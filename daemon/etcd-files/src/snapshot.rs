@@ -82,7 +82,12 @@ fn write_database<E: From<io::Error>>(
     let mut writer =
         SnapshotWriter { file: Writer::begin(out, layout)?, keys: Tree::default(), last: RowKey::default() };
     history(&mut writer)?;
-    let SnapshotWriter { mut file, keys, .. } = writer;
+    let SnapshotWriter { mut file, mut keys, last } = writer;
+    // etcd's tools take the revision from the last row. Their own bump leaves an empty one too.
+    if metadata.compacted > last.revision.max(1) {
+        let row = RowKey { revision: metadata.compacted, ..RowKey::default() };
+        file.push(&mut keys, row.encode(), Vec::new())?;
+    }
     file.close(schema::KEYS, keys)?;
     write_metadata(&mut file, metadata)?;
     Ok(file.finish()?)

@@ -9,7 +9,9 @@ use prost::Message;
 use quorumkv_etcd::messages::{KeyValue, PutRequest};
 use quorumkv_protocol::range::Span;
 
+use crate::bolt::Reader;
 use crate::raft::{ConfChange, Entry, HardState, InternalRequest, Record, Write};
+use crate::schema::{KEYS, RowKey};
 use crate::wal::{CHECKSUM, ENTRY, HARD_STATE};
 use crate::{Change, Database, Directory, FileError, Keys, Lease, Member, Metadata, Paths, SnapshotWriter};
 
@@ -119,6 +121,18 @@ fn trees_of_any_height_are_read_as_they_were_written() {
         let (database, checksum) = encode(&metadata, &history);
         assert!(database.len() < 70_000 + history.len() * value_bytes * 5 / 4, "pages are well filled");
         assert!(decode(&[&database[..], &checksum].concat()).unwrap() == (metadata.clone(), history));
+    }
+}
+
+#[test]
+fn the_last_row_of_a_snapshot_has_its_revision() {
+    for (compacted, last) in [(0, 4), (4, 4), (1000, 1000)] {
+        let (mut file, history) = (tempfile::tempfile().unwrap(), history(3, 1));
+        let bytes = encode(&Metadata { compacted, ..Metadata::default() }, &history).0;
+        assert_eq!(decode(&bytes).unwrap().1, history);
+        file.write_all(&bytes).unwrap();
+        let key = Reader::open(file).unwrap().bucket(KEYS).unwrap().unwrap().last_key().unwrap().unwrap();
+        assert_eq!(RowKey::decode(&key).unwrap().revision, last);
     }
 }
 
