@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use kvd_etcd_files::{Database, has_magic};
 use kvd_recover::RestoreFlags;
@@ -25,7 +26,7 @@ const NO_CHECKSUM: &str = "the file has no checksum, so damage to a value goes u
     directory may also lack the last writes, which a start of `kvd etcd` on that directory keeps";
 
 const NO_BUMP: &str = "if the old cluster took writes after this snapshot, their revisions will be used again: restart its \
-    clients, or restore with --bump 1000000000, which drops the history";
+    clients, or restore without --bump 0, which drops the history";
 
 /// Makes the first node of a new cluster from the unpacked `input` with this name. Returns the report.
 ///
@@ -46,7 +47,8 @@ pub fn restore_snapshot(
     let target = Target::claim(&flags.to, Operation::Restore)?;
     let file = flags.file.as_deref().and_then(in_place).map_or_else(|| spool(input, name, &target), Ok)?;
     let database = Database::of_file(file, name.as_ref())?;
-    let (revision, has_checksum, bump) = (database.revision, database.has_checksum, flags.bump.unwrap_or(0));
+    let (revision, has_checksum) = (database.revision, database.has_checksum);
+    let bump = flags.bump.unwrap_or_else(|| bump::undated(SystemTime::now()));
     let skipped_to = bump::apply(Version::new(revision), bump)?;
     let (built, mut result) = (target.work_directory().join("new"), None);
     let made = NewCluster::make(&built, address, |state| {

@@ -3,7 +3,7 @@
 //! The old cluster may have handed out versions after the last one that is kept. If the new one used them again, a
 //! compare-and-set or a fencing version from the old one would pass, and a watch would skip changes.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorumkv_protocol::Version;
 
@@ -15,6 +15,9 @@ const MIN_BUMP: u64 = 1_000_000_000;
 /// More versions than any cluster uses in a second.
 const VERSIONS_PER_SECOND: u64 = 1_000_000;
 
+/// The start of 2026, since 1970. Data without a date counts as written then.
+const UNDATED: Duration = Duration::from_secs(1_767_225_600);
+
 /// The highest version at which a log may begin. It leaves the log as many again within a signed 64-bit number.
 pub const MAX_VERSION: u64 = 1 << 62;
 
@@ -25,6 +28,12 @@ pub fn default(written: SystemTime, now: SystemTime) -> u64 {
     age.as_secs().saturating_mul(VERSIONS_PER_SECOND).saturating_add(MIN_BUMP)
 }
 
+/// The default bump for a snapshot of etcd, which does not say when it was taken. The time of its file would
+/// not do: a fresh copy would begin below the cluster that was restored from the same snapshot before.
+pub fn undated(now: SystemTime) -> u64 {
+    default(SystemTime::UNIX_EPOCH + UNDATED, now)
+}
+
 /// The last version that the new cluster skips.
 pub fn apply(last: Version, bump: u64) -> Result<Version, RecoverError> {
     let bumped = last.get().checked_add(bump).filter(|&version| version <= MAX_VERSION);
@@ -33,8 +42,6 @@ pub fn apply(last: Version, bump: u64) -> Result<Version, RecoverError> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -43,6 +50,7 @@ mod tests {
         assert_eq!(default(at(100), at(100)), 1_000_000_000);
         assert_eq!(default(at(100), at(3700)), 4_600_000_000);
         assert_eq!(default(at(100), at(0)), 1_000_000_000);
+        assert_eq!([0, UNDATED.as_secs() + 2].map(|now| undated(at(now))), [1_000_000_000, 1_002_000_000]);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub struct RestoreFlags {
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
     /// Number of versions to skip, so that none is used twice [default: 10^9, plus a million for each second
-    /// of a backup's age; 0 for a snapshot of etcd, which then keeps its history]
+    /// of a backup's age, or since 2026 for a snapshot of etcd]. With 0, a snapshot keeps its history
     #[arg(long, value_name = "N")]
     pub bump: Option<u64>,
     /// Do not restore users and roles. The new cluster is then open, unless its nodes' flags require a login

@@ -149,7 +149,7 @@ def check_damaged_files(member: Members, snapshot: bytes) -> None:
 def check_restore(member: Members, snapshot: bytes, expected: Json) -> None:
     to = member.data_dir() / "member/kvd"
     to.parent.mkdir(parents=True)
-    subprocess.run([member.kvd[0], "restore", "-", "--to", to], input=snapshot, check=True)
+    subprocess.run([member.kvd[0], "restore", "-", "--bump=0", "--to", to], input=snapshot, check=True)
     member.start_as(member.kvd)
     check_content(member, MARK, expected)
     member.stop()
