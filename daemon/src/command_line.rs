@@ -1,5 +1,7 @@
 //! The command line of `kvd`: the flags of a node, or one of the other commands with its own flags.
 
+use std::path::PathBuf;
+
 use clap::{Parser, Subcommand};
 use kvd_node::config::flags::Flags;
 use kvd_recover::{RecoverFlags, RestoreFlags};
@@ -63,6 +65,18 @@ pub enum Command {
     /// Verifies the data, and creates from it the directory of a new cluster's first node. Further nodes can
     /// then join. New versions begin far above those of the old cluster, so none is used twice.
     Restore(RestoreFlags),
+    /// Let etcd start on its data directory again, without the writes since the move to kvd
+    ///
+    /// Before its first write, kvd sets etcd's database aside, so that nothing takes it for current. This puts it
+    /// back, and leaves kvd's data as it is. To keep the writes, restore a snapshot of kvd with etcdutl instead.
+    #[command(after_help = "Example, on each member, after kvd has stopped on all:\n  \
+        kvd back-to-etcd /var/lib/etcd\n  \
+        etcd --data-dir /var/lib/etcd")]
+    BackToEtcd {
+        /// etcd's --data-dir
+        #[arg(value_name = "DIR")]
+        data_dir: PathBuf,
+    },
 }
 
 #[cfg(test)]

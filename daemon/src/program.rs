@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
-use kvd_etcd_move::MoveError;
+use kvd_etcd_move::{EtcdDatabase, MoveError};
 use kvd_node::RunError;
 use kvd_node::config::{Config, PROFILE};
 use kvd_node::etcd_program;
 use quorumkv_server::Program;
-use quorumkv_server::command_line::{USAGE, arguments, fail, frugal_runtime, runtime};
+use quorumkv_server::command_line::{USAGE, arguments, fail, frugal_runtime, print_result, runtime};
 use quorumkv_server::program::Outcome;
 use quorumkv_server::settings::Profile;
 
@@ -22,6 +22,9 @@ const NAME: &str = PROFILE.name;
 
 const REMOVED_MEMBER: &str = "the member has been permanently removed from the cluster; to add it again, run \
     `etcdctl member add`, and start it with an empty --data-dir";
+
+const RETURNED: &str = "etcd's database is in its place, with the data from before the move. Start etcd once every member has it \
+    back; a start of kvd would set it aside again\n";
 
 /// The program.
 #[derive(Debug)]
@@ -82,6 +85,10 @@ fn run_command() -> Outcome {
             kvd_recover::run(&flags).map_err(MoveError::from).map_err(recover_failed)?;
         }
         Command::Restore(flags) => restore::run(&flags).map_err(recover_failed)?,
+        Command::BackToEtcd { data_dir } => {
+            EtcdDatabase::beside(&data_dir.join("member/kvd")).bring_back().map_err(recover_failed)?;
+            print_result(NAME, RETURNED);
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -11,6 +11,7 @@ pub(crate) fn run(flags: &RestoreFlags) -> Result<(), MoveError> {
     let address = flags.address.as_deref().map(parse_address).transpose()?;
     target::check(&flags.to, &[])?;
     let report = if let Some(file) = &flags.file {
+        kvd_etcd_move::refuse_superseded(file)?;
         let name = if file == "-" { "stdin".to_owned() } else { file.display().to_string() };
         let (head, input) =
             open(file).map_err(|source| RecoverError::Backup { name: name.clone(), source })?;

@@ -9,7 +9,6 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use crate::cluster::{Cluster, Member};
 use crate::database::{self, Database};
@@ -71,15 +70,6 @@ impl Paths {
         let lock = File::open(&path).map_err(in_file(&path))?;
         database::lock(&lock).map_err(in_file(&path))?;
         Ok(Some(Self { member, segments, _lock: lock }))
-    }
-
-    /// When the database and the log were last written.
-    ///
-    /// # Errors
-    /// The system's error.
-    pub fn modified(&self) -> Result<[SystemTime; 2], FileError> {
-        let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).map_err(in_file(path));
-        Ok([modified(&self.member.join("snap/db"))?, modified(self.last_segment())?])
     }
 
     fn last_segment(&self) -> &Path {

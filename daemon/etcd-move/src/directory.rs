@@ -1,11 +1,8 @@
 //! Converts etcd's data directory at a node's start, and leaves etcd's files as they are (docs/design/etcd-files.md).
 //!
-//! A file beside kvd's directory records which data of etcd was converted. It is `DIR.converted` until the node belongs
-//! to a cluster, and `DIR.moved` from then on. It outlives kvd's data, so stale data is never converted again.
+//! The result depends only on the data, so members with equal data get equal states, and need no transfer.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use kvd_data_dir::{DataDir, Membership};
 pub use kvd_etcd_files::Member as EtcdMember;
@@ -14,24 +11,25 @@ use kvd_recover::membership_of;
 use kvd_recover::new::{self, Inheritance};
 use kvd_recover::progress::Progress;
 use kvd_recover::replacement::{self, Replacement};
-use kvd_recover::target::failed;
 use kvd_state::{Options, State};
-use quorumkv_protocol::NodeId;
 use quorumkv_protocol::history::Retention;
-use quorumkv_server::data_dir::write_atomic;
-use serde::{Deserialize, Serialize};
+use quorumkv_protocol::membership::Configuration;
+use quorumkv_protocol::{ClusterId, NodeId};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::MoveError;
 use crate::import::{Import, Imported};
+use crate::marker::{self, Marker, Origin, Source, Whereabouts};
+use crate::retirement::EtcdDatabase;
 
-const CONVERTED: &str = "converted";
-const MOVED: &str = "moved";
-
-/// The term of a restored snapshot on which etcd has not run.
-const RESTORED_TERM: u64 = 1;
+/// The node in the epochs of all converted entries, which no leader has written.
+pub const NO_LEADER: NodeId = NodeId::new(0);
 
 /// etcd does not compact by age unless it is told to.
 const KEEP_MS: u64 = 100 * 365 * 24 * 60 * 60 * 1000;
+
+/// The bytes of the state that are digested at once. Digests depend on it, so it is stable.
+const DIGEST_BYTES: usize = 64 << 20;
 
 /// etcd's data in a staging folder, which is removed if this is dropped.
 #[derive(Debug)]
@@ -42,10 +40,10 @@ pub struct Prepared {
     pub member: u64,
     /// The term and the index of its last entry.
     pub position: (u64, u64),
-    /// The revision after that entry.
-    pub revision: u64,
     /// The members after that entry.
     pub members: Vec<EtcdMember>,
+    revision: u64,
+    source: Source,
     kvd_dir: PathBuf,
     staging: Replacement,
     inheritance: Inheritance,
@@ -53,26 +51,8 @@ pub struct Prepared {
     _paths: Paths,
 }
 
-/// The record of a conversion.
-#[derive(Serialize, Deserialize)]
-struct Marker {
-    source: Source,
-    /// While the files have these times, they need not be read.
-    modified: [SystemTime; 2],
-}
-
-/// Identifies the data of an etcd.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Source {
-    cluster: u64,
-    member: u64,
-    position: (u64, u64),
-    /// All restored snapshots have the same position.
-    database_revision: u64,
-}
-
 /// Converts the data in etcd's `--data-dir` and `--wal-dir`. Returns `None` if there is none, or if it was moved
-/// earlier. Every start calls this before it opens `kvd_dir`.
+/// earlier and is not wanted `again`. Every start calls this before it opens `kvd_dir`.
 ///
 /// # Errors
 /// An etcd runs on the data or has changed it since the move, or see [`MoveError`].
@@ -80,26 +60,23 @@ pub fn prepare(
     etcd_dir: &Path,
     wal_dir: Option<&Path>,
     kvd_dir: &Path,
+    again: bool,
 ) -> Result<Option<Prepared>, MoveError> {
     refuse_misplaced(etcd_dir, kvd_dir)?;
     replacement::complete(kvd_dir)?;
-    let snap = etcd_dir.join("member/snap");
+    marker::complete(kvd_dir)?;
+    let database = EtcdDatabase::beside(kvd_dir);
     // A log in --wal-dir may outlast the rest of etcd's data.
-    if has_moved(kvd_dir) && !snap.exists() {
+    if database.is_retired()? || (marker::exists(kvd_dir) && !etcd_dir.join("member/snap").exists()) {
         return Ok(None);
     }
     let Some(paths) = Paths::find(etcd_dir, wal_dir)? else { return Ok(None) };
-    if verify_move(&paths, etcd_dir, kvd_dir)? {
-        tracing::warn!(
-            "etcd's files lack all writes since the move to kvd, and an etcd that starts here would serve them: move {} \
-             and etcd's log away when you no longer need them",
-            snap.display()
-        );
+    let directory = Directory::open(&paths)?;
+    let (source, members) = (Source::of(&directory, database.path())?, directory.members.clone());
+    if verify_move(&source, etcd_dir, kvd_dir)? && !(again && database.is_untouched()?) {
         return Ok(None);
     }
-    tracing::info!(directory = %etcd_dir.display(), "converting etcd's data, whose files stay as they are");
-    let directory = Directory::open(&paths)?;
-    let (source, members) = (Source::of(&directory), directory.members.clone());
+    tracing::info!(directory = %etcd_dir.display(), "converting etcd's data");
     let Source { cluster, member, position, .. } = source;
     let staging = Replacement::begin(kvd_dir)?;
     let (_data_dir, state) = open(&staging)?;
@@ -113,14 +90,14 @@ pub fn prepare(
     }
     let from_log = revision - source.database_revision;
     tracing::info!(revision, from_log, term = position.0, index = position.1, "converted etcd's data");
-    Marker { source, modified: paths.modified()? }.write(&kvd_dir.with_added_extension(CONVERTED))?;
     let kvd_dir = kvd_dir.to_owned();
     Ok(Some(Prepared {
         cluster,
         member,
         position,
-        revision,
         members,
+        revision,
+        source,
         kvd_dir,
         staging,
         inheritance,
@@ -129,24 +106,64 @@ pub fn prepare(
 }
 
 impl Prepared {
-    /// Replaces kvd's directory, which must be closed, by the converted data with this identity and cluster.
+    /// Completes the data with these members, once, and identifies the result.
+    ///
+    /// # Errors
+    /// The disk has failed. The next start converts again.
+    pub fn configure(&self, configuration: Configuration) -> Result<Origin, MoveError> {
+        let is_alone = configuration.members().count() == 1;
+        let (data_dir, state) = open(&self.staging)?;
+        let undecided = Membership { cluster: ClusterId::new(0), configuration };
+        new::found(data_dir, state, self.inheritance.clone(), NO_LEADER, undecided)?;
+        let digest = if is_alone { 0 } else { digest(&open(&self.staging)?.1)? };
+        Ok(Origin { cluster: self.cluster, revision: self.revision, digest })
+    }
+
+    /// Replaces kvd's directory, which must be closed, by the [configured](Self::configure) data, which is
+    /// the `origin` of this cluster.
     ///
     /// # Errors
     /// The disk has failed. The next start completes the move, or converts again.
-    pub fn install(&self, node: NodeId, membership: &Membership) -> Result<(), MoveError> {
-        let (data_dir, state) = open(&self.staging)?;
-        new::found(data_dir, state, self.inheritance.clone(), node, membership.clone())?;
-        self.staging.commit()?;
-        mark_moved(&self.kvd_dir)
+    pub fn install(&self, cluster: ClusterId, origin: Origin) -> Result<(), MoveError> {
+        let mut data_dir = DataDir::open(&self.staging.path())?;
+        let first = data_dir.identity().membership.clone().expect("the data was configured");
+        data_dir.adopt(NodeId::new(self.member))?;
+        data_dir.join(Membership { cluster, ..first })?;
+        drop(data_dir);
+        self.commit(cluster, origin)
     }
 
-    /// Drops the converted data, because the node has joined a cluster that has it.
+    /// Like [`install`](Self::install), but without the converted data, since the cluster began with another
+    /// `origin`.
     ///
     /// # Errors
-    /// The disk has failed. The next start tries again.
-    pub fn discard(&self) -> Result<(), MoveError> {
+    /// As for `install`.
+    pub fn install_empty(&self, membership: Membership, origin: Origin) -> Result<(), MoveError> {
+        let cluster = membership.cluster;
         self.staging.clear()?;
-        mark_moved(&self.kvd_dir)
+        new::join_empty(DataDir::open(&self.staging.path())?, NodeId::new(self.member), membership)?;
+        self.commit(cluster, origin)
+    }
+
+    /// Records the move around the step by which the node will `join` its cluster.
+    ///
+    /// # Errors
+    /// That of `join`, or the disk has failed. The next start completes the move, or converts again.
+    pub fn record(
+        &self,
+        cluster: ClusterId,
+        origin: Option<Origin>,
+        join: impl FnOnce() -> Result<(), MoveError>,
+    ) -> Result<(), MoveError> {
+        let marker =
+            Marker { source: self.source, cluster: Some(cluster), origin, database: Whereabouts::InPlace };
+        marker.propose(&self.kvd_dir)?;
+        join()?;
+        marker::confirm(&self.kvd_dir)
+    }
+
+    fn commit(&self, cluster: ClusterId, origin: Origin) -> Result<(), MoveError> {
+        self.record(cluster, Some(origin), || Ok(self.staging.commit()?))
     }
 }
 
@@ -156,7 +173,7 @@ impl Prepared {
 /// The node has none of the cluster's data yet, or see [`MoveError`].
 pub fn force_new_cluster(kvd_dir: &Path, address: &str) -> Result<(), MoveError> {
     kvd_recover::in_place(kvd_dir, address, || {
-        if !has_moved(kvd_dir) {
+        if !marker::exists(kvd_dir) {
             return Ok(());
         }
         let reason =
@@ -187,64 +204,41 @@ fn open(staging: &Replacement) -> Result<(DataDir, State), MoveError> {
     Ok((data_dir, state))
 }
 
-/// Whether this directory has taken over from etcd's files.
-pub(crate) fn has_moved(kvd_dir: &Path) -> bool {
-    kvd_dir.with_added_extension(MOVED).exists()
-}
-
-fn mark_moved(kvd_dir: &Path) -> Result<(), MoveError> {
-    Ok(replacement::rename(&kvd_dir.with_added_extension(CONVERTED), &kvd_dir.with_added_extension(MOVED))?)
+/// The digest by which replicas compare their states.
+fn digest(state: &State) -> Result<u128, MoveError> {
+    let (view, mut hash) = (state.view().map_err(MoveError::make)?, Xxh3::new());
+    let mut cursor = Some(bytes::Bytes::new());
+    while let Some(after) = cursor {
+        let (part, next) = view.digest(&after, DIGEST_BYTES).map_err(MoveError::make)?;
+        hash.update(&part.0.to_le_bytes());
+        cursor = next;
+    }
+    Ok(hash.digest128())
 }
 
 /// Whether kvd has taken over. Fails unless it has taken over this very data.
-fn verify_move(paths: &Paths, etcd_dir: &Path, kvd_dir: &Path) -> Result<bool, MoveError> {
-    let path = kvd_dir.with_added_extension(MOVED);
-    let conflict =
-        |reason| MoveError::Conflict { reason, etcd: etcd_dir.join("member"), kvd: kvd_dir.to_owned() };
-    if !path.exists() {
-        if membership_of(kvd_dir)?.is_none() {
-            return Ok(false);
+fn verify_move(found: &Source, etcd_dir: &Path, kvd_dir: &Path) -> Result<bool, MoveError> {
+    let reason = match Marker::read(kvd_dir)? {
+        None if membership_of(kvd_dir)?.is_none() => return Ok(false),
+        // A member that had never received an entry has joined as an empty node.
+        None if found.position == (0, 0) => return Ok(true),
+        None => "etcd and kvd each have data of their own",
+        Some(_) if !DataDir::exists(kvd_dir) => "etcd's data was moved to kvd earlier, and kvd's is gone",
+        Some(marker) if marker.database == Whereabouts::Retired => {
+            "a database of etcd was restored or copied here after kvd had taken writes"
         }
-        if !kvd_dir.with_added_extension(CONVERTED).exists() {
-            return Err(conflict("etcd and kvd each have data of their own"));
+        Some(marker) if marker.source.matches(found) => return Ok(true),
+        Some(_) => {
+            "etcd has written to its data since the move to kvd, or another snapshot was restored here"
         }
-        // The node crashed between joining its cluster and recording that.
-        Replacement::begin(kvd_dir)?.clear()?;
-        mark_moved(kvd_dir)?;
-    }
-    if !DataDir::exists(kvd_dir) {
-        return Err(conflict("etcd's data was moved to kvd earlier, and kvd's is gone"));
-    }
-    let marker = serde_json::from_slice(&fs::read(&path).map_err(failed(&path))?);
-    let Marker { source, modified } =
-        marker.map_err(|_| conflict("the record of the move to kvd is damaged"))?;
-    if modified == paths.modified()? {
-        return Ok(true);
-    }
-    if source != Source::of(&Directory::open(paths)?) {
-        return Err(conflict("etcd has written to its data since the move to kvd"));
-    }
-    if source.position.0 == RESTORED_TERM {
-        return Err(conflict("the snapshot with which kvd began was restored or copied here again"));
-    }
-    Ok(true)
-}
-
-impl Source {
-    const fn of(directory: &Directory) -> Self {
-        let Directory { cluster, member, position, .. } = *directory;
-        Self { cluster, member, position, database_revision: directory.database.revision }
-    }
-}
-
-impl Marker {
-    fn write(&self, path: &Path) -> Result<(), MoveError> {
-        Ok(write_atomic(path, &serde_json::to_vec(self).map_err(MoveError::make)?).map_err(failed(path))?)
-    }
+    };
+    Err(MoveError::Conflict { reason, etcd: etcd_dir.join("member"), kvd: kvd_dir.to_owned() })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -252,7 +246,7 @@ mod tests {
         for file in ["node.json", "snap/db"] {
             let dir = tempfile::tempdir().expect("a directory");
             fs::create_dir(dir.path().join("snap")).expect("made");
-            let start = || prepare(dir.path(), None, &dir.path().join("member/kvd"));
+            let start = || prepare(dir.path(), None, &dir.path().join("member/kvd"), false);
             assert!(matches!(start(), Ok(None)));
             fs::write(dir.path().join(file), "").expect("written");
             assert!(matches!(start(), Err(MoveError::Misplaced { .. })), "{file}");

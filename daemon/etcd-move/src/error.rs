@@ -29,7 +29,7 @@ pub enum MoveError {
     /// A database is what etcd has left in a directory that kvd has taken over.
     #[error(
         "{0} lacks all writes since the move to kvd: use `etcdctl snapshot save`, or `kvd recover` of member/kvd. To \
-         restore the old data anyway, copy the file elsewhere"
+         restore the old data anyway, use member/kvd.etcd-db, or else copy the file elsewhere"
     )]
     Superseded(String),
     /// A node cannot tell whether etcd's data or its own is wanted.
@@ -45,6 +45,30 @@ pub enum MoveError {
         /// kvd's directory.
         kvd: PathBuf,
     },
+    /// The record of a move cannot be decoded.
+    #[error(
+        "{0}, the record of the move from etcd, is damaged: to continue with kvd's data, remove it, and move etcd's \
+         database away if member/snap/db is a file"
+    )]
+    DamagedRecord(PathBuf),
+    /// kvd's directory is gone, and etcd's database lacks its writes.
+    #[error(
+        "etcd's data was moved to kvd earlier, and kvd's is gone from {0}. To start empty, and get the data from the other \
+         members, remove the folder member. To continue with etcd's old data, run `kvd back-to-etcd`"
+    )]
+    OnlyRetired(PathBuf),
+    /// A file was put into the directory that stands in for etcd's database.
+    #[error(
+        "{0} would be ignored, since this member's data is in member/kvd: move it away. To replace the data, restore a \
+         snapshot into an empty data directory"
+    )]
+    Added(PathBuf),
+    /// There is no database to bring back.
+    #[error(
+        "{0} does not exist, so no database of etcd was set aside here: give etcd's --data-dir, or restore a snapshot with \
+         `etcdutl snapshot restore`"
+    )]
+    NothingRetired(PathBuf),
     /// etcd's `--data-dir` has data where no start would use it.
     #[error(
         "{found} has data of {owner} at its top, so this member would start empty: move that data into {expected}"
@@ -70,8 +94,11 @@ impl MoveError {
             | Self::Unfit(..)
             | Self::Superseded(_)
             | Self::Conflict { .. }
+            | Self::OnlyRetired(_)
+            | Self::Added(_)
+            | Self::NothingRetired(_)
             | Self::Misplaced { .. } => 4,
-            Self::EtcdFile(_) => 1,
+            Self::EtcdFile(_) | Self::DamagedRecord(_) => 1,
         }
     }
 

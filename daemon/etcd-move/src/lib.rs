@@ -7,7 +7,8 @@
 //! | `live` | a running etcd | `kvd restore --from-etcd` |
 //! | [`export`] | kvd's state | `etcdctl snapshot save` against kvd |
 //!
-//! `import` loads etcd's database for the first two. The formats of etcd's files are in `kvd-etcd-files`.
+//! `import` loads etcd's database for the first two. `marker` records a move in place, and `retirement` then
+//! keeps etcd from serving its old data. The formats of etcd's files are in `kvd-etcd-files`.
 
 pub mod directory;
 mod error;
@@ -15,10 +16,14 @@ pub mod export;
 mod import;
 mod live;
 mod live_error;
+mod marker;
+mod retirement;
 mod snapshot;
 
 pub use directory::force_new_cluster;
 pub use error::MoveError;
 pub use live::restore_cluster;
 pub use live_error::EtcdError;
-pub use snapshot::restore_snapshot;
+pub use marker::Origin;
+pub use retirement::EtcdDatabase;
+pub use snapshot::{refuse_superseded, restore_snapshot};

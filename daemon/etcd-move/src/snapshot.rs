@@ -18,15 +18,29 @@ use quorumkv_protocol::history::Retention;
 use quorumkv_zookeeper::HostPort;
 use serde_json::json;
 
-use crate::directory;
 use crate::error::MoveError;
 use crate::import::{Import, Imported};
+use crate::marker;
 
 const NO_CHECKSUM: &str = "the file has no checksum, so damage to a value goes unnoticed. A database from etcd's data \
     directory may also lack the last writes, which a start of `kvd etcd` on that directory keeps";
 
 const NO_BUMP: &str = "if the old cluster took writes after this snapshot, their revisions will be used again: restart its \
     clients, or restore without --bump 0, which drops the history";
+
+/// Refuses the database in a directory that kvd has taken over.
+///
+/// # Errors
+/// [`MoveError::Superseded`]
+pub fn refuse_superseded(file: &Path) -> Result<(), MoveError> {
+    let is_stale = |path: &Path| path.is_dir() || marker::exists(&path.with_file_name("../kvd"));
+    match file.canonicalize() {
+        Ok(path) if path.ends_with("snap/db") && is_stale(&path) => {
+            Err(MoveError::Superseded(file.display().to_string()))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Makes the first node of a new cluster from the unpacked `input` with this name. Returns the report.
 ///
@@ -38,12 +52,6 @@ pub fn restore_snapshot(
     name: &str,
     input: impl Read,
 ) -> Result<String, MoveError> {
-    let real = flags.file.as_ref().and_then(|path| path.canonicalize().ok());
-    if real
-        .is_some_and(|path| path.ends_with("snap/db") && directory::has_moved(&path.with_file_name("../kvd")))
-    {
-        return Err(MoveError::Superseded(name.to_owned()));
-    }
     let target = Target::claim(&flags.to, Operation::Restore)?;
     let file = flags.file.as_deref().and_then(in_place).map_or_else(|| spool(input, name, &target), Ok)?;
     let database = Database::of_file(file, name.as_ref())?;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::slice;
 use std::time::SystemTime;
 
+use quorumkv_protocol::EntryId;
 use quorumkv_protocol::membership::Configuration;
 
 use crate::RecoverError;
@@ -16,14 +17,14 @@ use crate::replacement::{self, Replacement};
 use crate::survivor::Survivor;
 
 /// Makes the node of a closed directory the only member of a new cluster. Does nothing if it has no cluster or is
-/// alone already, because the flag is often left on. `check_unconfigured` may refuse a node that knows no members.
+/// alone already, because the flag is often left on. `check_empty` may refuse a node that has received nothing.
 ///
 /// # Errors
 /// See [`RecoverError`].
 pub fn in_place<E: From<RecoverError>>(
     kvd_dir: &Path,
     address: &str,
-    check_unconfigured: impl FnOnce() -> Result<(), E>,
+    check_empty: impl FnOnce() -> Result<(), E>,
 ) -> Result<(), E> {
     replacement::complete(kvd_dir)?;
     if membership_of(kvd_dir)?.is_none() {
@@ -32,8 +33,8 @@ pub fn in_place<E: From<RecoverError>>(
     let survivor = Survivor::open(kvd_dir, false, &kvd_dir.with_file_name("."))?;
     let Configuration { voters, learners, .. } =
         survivor.configurations().pop().unwrap_or(Configuration::UNKNOWN);
-    if voters.is_empty() {
-        check_unconfigured()?;
+    if voters.is_empty() || survivor.last == EntryId::ZERO {
+        check_empty()?;
     }
     if voters.iter().chain(&learners).all(|member| member.node == survivor.node) {
         return Ok(());

@@ -135,6 +135,13 @@ pub fn found(
     Ok(opening)
 }
 
+/// Makes an empty directory that of a member whose id has never been used.
+pub fn join_empty(mut data_dir: DataDir, node: NodeId, membership: Membership) -> Result<(), RecoverError> {
+    write_log(&data_dir, EntryId::ZERO).map_err(RecoverError::make)?;
+    data_dir.adopt(node)?;
+    Ok(data_dir.join(membership)?)
+}
+
 /// Skips versions, and then applies the first entries of the new cluster: the inherited settings, leases and users, and
 /// the configuration. Returns the configuration with the id of its entry.
 fn open(

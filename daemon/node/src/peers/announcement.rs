@@ -10,6 +10,7 @@ use super::charter::Charters;
 use super::directory::Directory;
 use super::founding::Application;
 use super::generation::{Generation, GenerationId};
+use super::moving::Move;
 
 /// Identifies one run of a node. It is random, and lives exactly as long as the memory of the node's keeper.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -23,6 +24,8 @@ pub(crate) enum Message {
     Keeper(GenerationId, memory::Message),
     /// An announcement with the charters of its directory. It takes the place of the first from protocol 6 on.
     Chartered(Box<Announcement>, Charters),
+    /// Like the one before, from a node that has moved from etcd, or is about to.
+    Moving(Box<Announcement>, Charters, Move),
 }
 
 impl Message {
@@ -31,7 +34,10 @@ impl Message {
         match self {
             Self::Announcement(own) if version >= CHARTERS => {
                 let charters = own.directory.as_ref().map(|it| it.charters.clone()).unwrap_or_default();
-                Self::Chartered(own, charters)
+                match own.moving {
+                    Some(moving) => Self::Moving(own, charters, moving),
+                    None => Self::Chartered(own, charters),
+                }
             }
             message => message,
         }
@@ -39,7 +45,11 @@ impl Message {
 
     /// The announcement, if it is one.
     pub(crate) fn announcement(&self) -> Option<&Announcement> {
-        if let Self::Announcement(peer) | Self::Chartered(peer, _) = self { Some(peer) } else { None }
+        if let Self::Announcement(peer) | Self::Chartered(peer, _) | Self::Moving(peer, ..) = self {
+            Some(peer)
+        } else {
+            None
+        }
     }
 }
 
@@ -59,6 +69,9 @@ pub(crate) struct Announcement {
     pub(crate) generation: Option<Generation>,
     /// Whether it has waited so long for a leader of that ensemble that it wants another.
     pub(crate) has_given_up: bool,
+    /// Earlier releases cannot decode a further field, so messages carry it beside the announcement.
+    #[serde(skip)]
+    pub(crate) moving: Option<Move>,
 }
 
 /// The state of a node's replica. It changes with leaders and members, not with writes.
@@ -92,6 +105,7 @@ impl Announcement {
             replica: None,
             generation: None,
             has_given_up: false,
+            moving: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvd_etcd_move::Origin;
 use quorumkv_protocol::NodeId;
 use quorumkv_replica::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::announcement::Announcement;
 use super::charter::{Charter, Settings};
 use super::directory::Directory;
+use super::moving::{self, Former, PATIENCE, Prospect, Stage, prospect};
 use crate::config::Founding;
 use crate::shared::unstarted::{awaits_founders, is_claimable, is_unstarted};
 
@@ -58,6 +60,10 @@ pub(crate) struct Survey {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
     Join(Directory),
+    /// Take the id of etcd's member in this cluster, which began with that data.
+    Enter(Directory, Origin),
+    /// Stay in the [former](Applicant::former) cluster.
+    Stay,
     /// Found a cluster with these nodes, which include this one, and with unstarted members at these addresses.
     Found {
         present: Vec<Announcement>,
@@ -71,6 +77,8 @@ pub(crate) enum Decision {
 #[derive(Debug)]
 pub(crate) struct Applicant {
     pub(crate) application: Application,
+    /// Set if the node has entered a cluster with etcd's data before, and that has not served.
+    pub(crate) former: Option<Former>,
     name: Option<String>,
     rule: Founding,
     /// When the backed node was last connected.
@@ -81,12 +89,12 @@ pub(crate) struct Applicant {
 
 impl Applicant {
     pub(crate) const fn new(application: Application, name: Option<String>, rule: Founding) -> Self {
-        Self { application, name, rule, backed_seen: Timestamp::ZERO, elected: None }
+        Self { application, former: None, name, rule, backed_seen: Timestamp::ZERO, elected: None }
     }
 
     /// `now` counts from when the node began to listen. The caller announces [`Self::application`] afterwards.
     pub(crate) fn decide(&mut self, now: Timestamp, survey: &Survey) -> Decision {
-        if let Some(decision) = self.join(now, survey) {
+        if let Some(decision) = self.enter(now, survey).or_else(|| self.join(now, survey)) {
             return decision;
         }
         let (mut present, mut absent, mut reasons) = (Vec::<&Announcement>::new(), Vec::new(), Vec::new());
@@ -108,22 +116,39 @@ impl Applicant {
             let reasons = if absent.is_empty() { "no listed node has one" } else { &reasons };
             return Decision::Wait(format!("waiting for a cluster to join ({reasons})"));
         }
-        self.back(now, &present);
+        let needed = if self.rule == Founding::All { all } else { all / 2 + 1 };
+        self.back(now, &present, needed);
         let backs_this = |node: &&Announcement| {
             node.application.as_ref().is_some_and(|it| it.backs.as_ref() == Some(&survey.own.address))
         };
-        let needed = if self.rule == Founding::All { all } else { all / 2 + 1 };
         let is_elected = self.application.backs.as_ref() == Some(&survey.own.address)
             && present.iter().copied().filter(backs_this).count() >= needed;
         self.elected = is_elected.then(|| self.elected.unwrap_or(now));
         let has_listened = self.application.etcd.is_some() || now.since(Timestamp::ZERO) >= LISTENING;
         let is_unanimous = absent.is_empty() && present.iter().all(backs_this);
-        if has_listened && self.elected.is_some_and(|since| is_unanimous || now.since(since) >= GRACE) {
+        // A further copy could save no transfer that the cluster has to wait for.
+        let is_settled = is_unanimous || moving::holders(&survey.own, &present) >= needed;
+        if has_listened && self.elected.is_some_and(|since| is_settled || now.since(since) >= GRACE) {
             return Decision::Found { present: present.into_iter().cloned().collect(), absent };
         }
         let missing =
             if absent.is_empty() { String::new() } else { format!(", and {needed} are needed ({reasons})") };
         Decision::Wait(format!("{} of {all} nodes are ready{missing}", present.len()))
+    }
+
+    /// What a node with etcd's data does about the clusters that other copies of it have begun.
+    fn enter(&self, now: Timestamp, survey: &Survey) -> Option<Decision> {
+        let EtcdData { cluster, member, .. } = self.application.etcd?;
+        match prospect(cluster, NodeId::new(member), self.former, &survey.connected) {
+            Prospect::Expected(directory, origin) => Some(Decision::Enter(directory.clone(), origin)),
+            Prospect::Former => Some(Decision::Stay),
+            Prospect::Nothing => self.former.filter(|it| it.has_data).map(|_| {
+                if now.since(Timestamp::ZERO) >= PATIENCE {
+                    return Decision::Stay;
+                }
+                Decision::Wait("looking for the cluster that the other members have formed".to_owned())
+            }),
+        }
     }
 
     /// What to do about the clusters that this node's settings describe. `None` if there is none to join.
@@ -138,9 +163,10 @@ impl Applicant {
             .filter(|(node, it)| it.configuration.member(node.node).is_some())
             .collect();
         if let Some(EtcdData { member, .. }) = self.application.etcd {
-            // Only the cluster that was converted from the same data waits for this member. To join another would
-            // discard the data, which may be a snapshot that was restored on purpose.
-            return clusters.into_iter().find_map(|(_, directory)| {
+            // A cluster of release 0.3.0 has etcd's other members as unstarted ones. Any cluster has those
+            // that never published their names as such. To join a cluster that does not wait for this member
+            // would discard its data.
+            return clusters.into_iter().filter(|_| self.former.is_none()).find_map(|(_, directory)| {
                 let own = directory
                     .configuration
                     .member(NodeId::new(member))
@@ -198,6 +224,13 @@ impl Applicant {
         let ours = &self.application;
         let Some(theirs) = &node.application else {
             return Err(match node.directory {
+                Some(_) if node.moving.is_some_and(|it| it.stage == Stage::Waiting) => {
+                    "it waits for another member's data of etcd"
+                }
+                Some(_) if ours.etcd.is_some() => {
+                    "it is in a cluster that does not expect this member's data of etcd. To give that data up and join, \
+                     empty this member's data directory"
+                }
                 Some(_) if self.rule == Founding::Majority => {
                     "it is in a cluster with another token or other members. To join that, add this node with `member add`"
                 }
@@ -209,6 +242,7 @@ impl Applicant {
             return Err("it has the identity or the advertised address of another listed node");
         }
         match (ours.etcd, theirs.etcd) {
+            (Some(_), Some(_)) if node.moving.is_none() => Err("it runs an earlier release of kvd"),
             (Some(ours), Some(theirs)) if ours.cluster == theirs.cluster => Ok(node),
             (Some(_), Some(_)) => Err("it has the data of another etcd cluster"),
             (Some(_), None) => Err("it has no data of etcd"),
@@ -219,18 +253,19 @@ impl Applicant {
         }
     }
 
-    /// Backs the node with etcd's best log, as Raft would elect it, or else the one with the lowest address.
-    fn back(&mut self, now: Timestamp, present: &[&Announcement]) {
+    /// Backs the node with the best copy of etcd's data, or else the one with the lowest address.
+    fn back(&mut self, now: Timestamp, present: &[&Announcement], quorum: usize) {
+        // A founder with etcd's data that was passed over follows the others later.
+        let loyalty = if self.application.etcd.is_some() { PATIENCE } else { LOYALTY };
         let backs = &mut self.application.backs;
         let is_gone = backs.as_ref().is_some_and(|backed| present.iter().all(|node| node.address != *backed));
-        if is_gone && now.since(self.backed_seen) < LOYALTY {
+        if is_gone && now.since(self.backed_seen) < loyalty {
             return;
         }
         let rank = |node: &Announcement| {
             // A node that may only join backs nobody, and is no candidate.
-            let application = node.application.as_ref();
-            let position = application.and_then(|it| it.etcd).map(|etcd| etcd.position);
-            (position, application.is_some_and(|it| it.backs.is_some()), Reverse(node.address.clone()))
+            let is_candidate = node.application.as_ref().is_some_and(|it| it.backs.is_some());
+            (moving::rank(node, present, quorum), is_candidate, Reverse(node.address.clone()))
         };
         *backs = present.iter().max_by_key(|node| rank(node)).map(|node| node.address.clone());
         self.backed_seen = now;

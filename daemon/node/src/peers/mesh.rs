@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::announcement::{Announcement, Incarnation, Message, ReplicaReport};
 use super::founding::{Application, Survey};
 use super::links::Contact;
+use super::moving::Move;
 use super::participant::{Effect, Input, LinkId, Participant};
 use crate::config::{Config, PeersConfig};
 use crate::fatal::die;
@@ -106,6 +107,15 @@ impl Mesh {
         };
         let listed = application.addresses.iter().map(|address| (address.clone(), answer(address))).collect();
         Survey { own: own.clone(), listed, connected: participant.announcements().cloned().collect() }
+    }
+
+    /// Announces how far this node's move from etcd has come, and returns what the connected nodes have
+    /// announced.
+    pub(crate) fn report_move(&self, moving: Move) -> Vec<Announcement> {
+        if self.shared.lock().participant.own.moving != Some(moving) {
+            self.change(|participant| participant.own.moving = Some(moving));
+        }
+        self.shared.lock().participant.announcements().cloned().collect()
     }
 
     /// Announces the state of the replica, which hears this leader.

@@ -8,6 +8,7 @@
 //! | `directory` | the members' addresses, URLs and start counters |
 //! | `generation` | when the keepers form a new ensemble |
 //! | `founding`, `charter` | how an empty node finds or founds its cluster; which clusters its settings describe |
+//! | `moving` | which copy of etcd's data a cluster begins with, and which cluster a node with a copy enters |
 //! | `participant` | one node of the mesh; like those above, without IO |
 //! | `mesh` | the handle that tasks share, and the clock |
 //! | `links`, `client` | connections to the other nodes; that of the node's ZooKeeper client |
@@ -21,12 +22,13 @@ mod founding;
 mod generation;
 mod links;
 mod mesh;
+mod moving;
 mod participant;
 mod registry;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use announcement::Announcement;
 pub(crate) use directory::{Directory, Registration};
 pub(crate) use founding::{Applicant, Application, Decision, EtcdData};
 pub(crate) use mesh::Mesh;
+pub(crate) use moving::{Former, Move, PATIENCE, Prospect, Stage, prospect};

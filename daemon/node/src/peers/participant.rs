@@ -167,6 +167,10 @@ impl Participant {
 
     fn on_message(&mut self, link: LinkId, message: Message) {
         match message {
+            Message::Moving(mut peer, charters, moving) => {
+                peer.moving = Some(moving);
+                self.on_message(link, Message::Chartered(peer, charters));
+            }
             Message::Chartered(mut peer, charters) => {
                 if let Some(directory) = &mut peer.directory {
                     directory.charters = charters;

@@ -9,8 +9,8 @@ use kvd_election::HostPort;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, MAX_ADDRESS_LENGTH, Member};
 
-/// A learner that replaces this id is promoted when it has caught up, and no voter leaves. That serves a first
-/// configuration whose ids are given, and so have no [`Intent`].
+/// A learner that replaces this id is promoted when it has caught up, and no voter leaves. Release 0.3.0 has
+/// entered etcd's other voters like that, whose ids have no [`Intent`].
 pub(crate) const NOBODY: NodeId = NodeId::new(0);
 
 /// Precedes the address in a request that claims an id. It is never logged.
@@ -40,8 +40,8 @@ pub(crate) fn is_unstarted(address: &str) -> bool {
     address.contains("://")
 }
 
-/// Whether a cluster was converted from etcd, and fewer than a majority of etcd's voters vote yet. A write would have
-/// fewer copies than its client expects.
+/// Whether release 0.3.0 has converted a cluster from etcd, and fewer than a majority of etcd's voters vote
+/// yet. A write would have fewer copies than its client expects.
 pub(crate) fn awaits_founders(members: &Configuration) -> bool {
     let pending = members.replacements.iter().filter(|it| it.old == NOBODY && members.is_learner(it.new));
     pending.count() >= members.voters.len().max(1)

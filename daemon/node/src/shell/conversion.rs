@@ -1,57 +1,55 @@
-//! The first start on etcd's data. Every node converts its own copy. The one with the best log founds the cluster, and
-//! the others join it under their ids of etcd (docs/design/peers.md#etcds-data).
+//! The first start on etcd's data. Every node converts its own copy, and keeps it if the cluster begins with
+//! an equal one (docs/design/peers.md#etcds-data).
 
 use std::sync::Arc;
 
 use kvd_data_dir::{DataDir, Membership};
-use kvd_etcd_move::MoveError;
-use kvd_etcd_move::directory::{self as etcd_dir, Prepared};
-use quorumkv_protocol::membership::{Configuration, Member, Replacement};
-use quorumkv_protocol::{ClusterId, NodeId};
+use kvd_etcd_move::directory::{self as etcd_dir, EtcdMember, Prepared};
+use kvd_etcd_move::{MoveError, Origin};
+use quorumkv_protocol::membership::{Configuration, Member};
+use quorumkv_protocol::{ClusterId, EntryId, NodeId};
 use tokio::task::spawn_blocking;
 
 use super::error::RunError;
-use super::founding::{Arrival, arrive};
+use super::founding::arrive;
 use crate::config::etcd_command::peer_urls;
 use crate::config::{Config, Founding};
-use crate::peers::{Announcement, Applicant, Application, Directory, EtcdData, Mesh};
+use crate::peers::{Applicant, Application, Decision, Directory, EtcdData, Former, Mesh, Move, Stage};
 use crate::shared::Node;
-use crate::shared::unstarted::{NOBODY, PeerUrls};
+use crate::shared::unstarted::PeerUrls;
 
 /// etcd's data, converted and not in use yet.
 #[derive(Debug)]
 pub(super) struct Conversion {
     prepared: Prepared,
-    others: Vec<OtherMember>,
-    /// Whether this node was a voter of etcd.
-    votes: bool,
-}
-
-#[derive(Debug)]
-struct OtherMember {
-    id: u64,
-    urls: PeerUrls,
-    votes: bool,
+    configuration: Configuration,
+    origin: Origin,
 }
 
 /// What becomes of the converted data.
 pub(super) enum Outcome {
-    /// It is dropped, because the node has joined this cluster.
-    Joined(Directory),
-    /// It has to be [installed](Conversion::install) as the data of this cluster.
-    Founds(Membership),
+    /// It is dropped, and the node continues with its directory, in this cluster.
+    Continues(Directory),
+    /// The node's directory has to be [replaced](Conversion::install).
+    Enters(Destination),
+}
+
+/// The cluster in which a node takes the id of its member of etcd.
+pub(super) struct Destination {
+    directory: Directory,
+    origin: Origin,
 }
 
 impl Conversion {
-    /// Converts etcd's data if there is any, and executes `--force-new-cluster`.
-    pub(super) async fn prepare(config: &Config) -> Result<Option<Arc<Self>>, RunError> {
+    /// Converts etcd's data if there is any that is new or wanted `again`, and executes `--force-new-cluster`.
+    pub(super) async fn prepare(config: &Config, again: bool) -> Result<Option<Arc<Self>>, RunError> {
         let Some(peers) = config.peers.clone() else { return Ok(None) };
         let Some(etcd_dir) = peers.etcd_dir else { return Ok(None) };
         let (kvd_dir, address, is_forced) =
             (config.data_dir.clone(), config.advertise.to_string(), peers.force_new_cluster);
         let records_urls = config.etcd_mode.as_ref().is_some_and(|mode| mode.records_urls);
         let prepared = blocking(move || {
-            let prepared = etcd_dir::prepare(&etcd_dir, peers.etcd_wal_dir.as_deref(), &kvd_dir)?;
+            let prepared = etcd_dir::prepare(&etcd_dir, peers.etcd_wal_dir.as_deref(), &kvd_dir, again)?;
             if prepared.is_none() && is_forced {
                 kvd_etcd_move::force_new_cluster(&kvd_dir, &address)?;
             }
@@ -66,80 +64,133 @@ impl Conversion {
         });
         // A member that has never received an entry is like an empty node.
         let Some(prepared) = prepared.await?.filter(|it| it.position != (0, 0)) else { return Ok(None) };
-        let own = prepared.members.iter().find(|member| member.id == prepared.member);
-        if own.is_none() && !is_forced {
-            return Err(RunError::RemovedFromEtcd(NodeId::new(prepared.member)));
+        let own = Member { node: NodeId::new(prepared.member), address: config.advertise.to_string() };
+        if !is_forced && prepared.members.iter().all(|member| member.id != prepared.member) {
+            return Err(RunError::RemovedFromEtcd(own.node));
         }
-        let votes = is_forced || own.is_some_and(|own| !own.is_learner);
-        let mut others = Vec::new();
-        for member in prepared.members.iter().filter(|member| member.id != prepared.member && !is_forced) {
-            let text = member.peer_urls.join(",");
-            let urls = PeerUrls::parse(&text).ok_or(RunError::EtcdPeerUrls(text))?;
-            others.push(OtherMember { id: member.id, urls, votes: !member.is_learner });
-        }
-        Ok(Some(Arc::new(Self { prepared, others, votes })))
+        let is_alone = is_forced || prepared.members.len() == 1;
+        let configuration =
+            if is_alone { Configuration::first(vec![own]) } else { configuration(&prepared.members)? };
+        blocking(move || {
+            let origin = prepared.configure(configuration.clone())?;
+            Ok(Some(Arc::new(Self { prepared, configuration, origin })))
+        })
+        .await
     }
 
     /// Waits for a majority of etcd's voters, or for the cluster that they have founded.
     pub(super) async fn form(
-        self: Arc<Self>,
+        &self,
         node: &Node,
         mesh: &Mesh,
         data_dir: &mut DataDir,
     ) -> Result<Outcome, RunError> {
-        let Prepared { cluster, member, position, revision, .. } = self.prepared;
-        let voters = self.others.iter().filter(|it| it.votes).filter_map(|it| it.urls.addresses().next());
-        let mut addresses: Vec<String> = voters.chain(self.votes.then(|| node.address.clone())).collect();
+        let former = data_dir.identity().membership.clone();
+        let mut applicant = Applicant::new(self.application(&node.address), None, Founding::Majority);
+        let has_data = node.state().applied() != EntryId::ZERO;
+        applicant.former = former.as_ref().map(|it| Former { cluster: it.cluster, has_data });
+        mesh.report_move(Move { origin: self.origin, stage: Stage::Waiting });
+        Ok(match arrive(node, mesh, applicant).await {
+            Decision::Found { absent, .. } => {
+                tracing::info!(
+                    revision = self.origin.revision,
+                    ?absent,
+                    "founding the cluster with this member's data"
+                );
+                let directory = Directory::new(ClusterId::new(rand::random()), self.configuration.clone());
+                Outcome::Enters(Destination { directory, origin: self.origin })
+            }
+            Decision::Enter(directory, origin) => {
+                let what = if origin == self.origin {
+                    "the same data"
+                } else {
+                    "other data, which this one will fetch"
+                };
+                tracing::info!(
+                    revision = origin.revision,
+                    "joining the cluster that a member has founded with {what}"
+                );
+                Outcome::Enters(Destination { directory, origin })
+            }
+            Decision::Join(directory) => {
+                tracing::info!("joining the cluster that has this member as an unstarted one");
+                let membership =
+                    Membership { cluster: directory.cluster, configuration: Configuration::UNKNOWN };
+                let joined = self.prepared.record(directory.cluster, None, || Ok(data_dir.join(membership)?));
+                joined.map_err(|error| RunError::Conversion(Box::new(error)))?;
+                Outcome::Continues(directory)
+            }
+            Decision::Stay | Decision::Wait(_) => {
+                let Membership { cluster, configuration } = former.expect("only a member stays");
+                Outcome::Continues(Directory::new(cluster, configuration))
+            }
+        })
+    }
+
+    /// Replaces the node's directory, which must be closed.
+    pub(super) async fn install(
+        self: Arc<Self>,
+        Destination { directory, origin }: Destination,
+    ) -> Result<(), RunError> {
+        blocking(move || {
+            let Directory { cluster, configuration, .. } = directory;
+            if origin == self.origin {
+                return self.prepared.install(cluster, origin);
+            }
+            let configuration = as_learner(configuration, NodeId::new(self.prepared.member));
+            self.prepared.install_empty(Membership { cluster, configuration }, origin)
+        })
+        .await
+    }
+
+    fn application(&self, address: &str) -> Application {
+        let Prepared { cluster, member, position, .. } = self.prepared;
+        let address_of = |voter: &Member| match PeerUrls::parse(&voter.address) {
+            _ if voter.node.get() == member => address.to_owned(),
+            Some(urls) => first_address(&urls),
+            None => voter.address.clone(),
+        };
+        let mut addresses: Vec<String> = self.configuration.voters.iter().map(address_of).collect();
         addresses.sort_unstable();
-        let etcd = Some(EtcdData { cluster, member, position });
-        let application = Application { addresses, token: String::new(), etcd, backs: None };
-        match arrive(node, mesh, Applicant::new(application, None, Founding::Majority)).await {
-            Arrival::Joins(directory) => {
-                tracing::info!("joining the cluster that another member has founded with etcd's newest data");
-                data_dir
-                    .join(Membership { cluster: directory.cluster, configuration: Configuration::UNKNOWN })?;
-                blocking(move || self.prepared.discard()).await?;
-                Ok(Outcome::Joined(directory))
-            }
-            Arrival::Founds { present, absent } => {
-                tracing::info!(revision, ?absent, "founding the cluster: this member has etcd's newest data");
-                let configuration = self.configuration(&node.address, &present);
-                Ok(Outcome::Founds(Membership { cluster: ClusterId::new(rand::random()), configuration }))
-            }
+        Application {
+            addresses,
+            token: String::new(),
+            etcd: Some(EtcdData { cluster, member, position }),
+            backs: None,
         }
-    }
-
-    /// This node is the only voter, since nodes without the data must not be a quorum. etcd's other voters are promoted
-    /// when they have caught up.
-    fn configuration(&self, address: &str, present: &[Announcement]) -> Configuration {
-        let own = Member { node: NodeId::new(self.prepared.member), address: address.to_owned() };
-        let mut configuration = Configuration::first(vec![own]);
-        for OtherMember { id, urls, votes } in &self.others {
-            let is_it = |it: &&Announcement| {
-                it.application.as_ref().and_then(|it| it.etcd).is_some_and(|it| it.member == *id)
-            };
-            // A node claims its id by the address that it advertises, which may be another name of etcd's.
-            let renamed = present.iter().find(is_it).filter(|it| !urls.contains(&it.address));
-            let (node, urls) = (NodeId::new(*id), urls.to_string());
-            let address = match renamed.zip(urls.split_once("://")) {
-                Some((renamed, (scheme, _))) => format!("{scheme}://{}", renamed.address),
-                None => urls,
-            };
-            configuration.learners.push(Member { node, address });
-            configuration.replacements.extend(votes.then_some(Replacement { old: NOBODY, new: node }));
-        }
-        configuration.learners.sort_by_key(|learner| learner.node);
-        configuration.replacements.sort_by_key(|replacement| replacement.new);
-        configuration
-    }
-
-    /// Makes the converted data that of the node, whose directory must be closed.
-    pub(super) async fn install(self: Arc<Self>, membership: Membership) -> Result<(), RunError> {
-        blocking(move || self.prepared.install(NodeId::new(self.prepared.member), &membership)).await
     }
 }
 
-async fn blocking<T: Send + 'static>(
+/// etcd's members, as every copy of the data gives them. A node that advertises another address moves there
+/// later.
+fn configuration(members: &[EtcdMember]) -> Result<Configuration, RunError> {
+    let voters = || members.iter().filter(|it| !it.is_learner);
+    // An empty node can claim the id of a member that has never started, but only from a leader.
+    let needs_all = voters().filter(|it| !it.name.is_empty()).count() <= voters().count() / 2;
+    let mut configuration = Configuration::UNKNOWN;
+    for EtcdMember { id, name, peer_urls, is_learner } in members {
+        let text = peer_urls.join(",");
+        let urls = PeerUrls::parse(&text).ok_or(RunError::EtcdPeerUrls(text))?;
+        let address = if name.is_empty() && !needs_all { urls.to_string() } else { first_address(&urls) };
+        let role = if *is_learner { &mut configuration.learners } else { &mut configuration.voters };
+        role.push(Member { node: NodeId::new(*id), address });
+    }
+    Ok(configuration)
+}
+
+fn first_address(urls: &PeerUrls) -> String {
+    urls.addresses().next().expect("there is a URL")
+}
+
+/// The members as a node takes them until it has received the data. As a learner, it gives a candidate its
+/// promise, but neither leads nor answers reads. So nodes without the data are never a quorum by themselves.
+fn as_learner(members: Configuration, node: NodeId) -> Configuration {
+    let learners = members.member(node).cloned().into_iter().collect();
+    let voters = members.voters.into_iter().filter(|voter| voter.node != node).collect();
+    Configuration { learners, ..Configuration::first(voters) }
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MoveError> + Send + 'static,
 ) -> Result<T, RunError> {
     let done =

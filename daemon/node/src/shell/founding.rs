@@ -9,23 +9,13 @@ use quorumkv_secure::Mode;
 use tokio::time::sleep;
 
 use crate::config::{Founding, PeersConfig};
-use crate::peers::{Announcement, Applicant, Application, Decision, Directory, Mesh};
+use crate::peers::{Applicant, Application, Decision, Directory, Mesh};
 use crate::shared::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How often a waiting node logs what it waits for, if that has changed.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How a node has come to its cluster.
-pub(super) enum Arrival {
-    Joins(Directory),
-    /// See [`Decision::Found`].
-    Founds {
-        present: Vec<Announcement>,
-        absent: Vec<String>,
-    },
-}
 
 /// Finds the cluster of an empty node, and records it in the data directory.
 pub(super) async fn form(
@@ -46,8 +36,11 @@ pub(super) async fn form(
         peers.founding
     };
     let directory = match arrive(node, mesh, Applicant::new(application, peers.name.clone(), rule)).await {
-        Arrival::Joins(directory) => directory,
-        Arrival::Founds { present, absent } => {
+        Decision::Join(directory) => directory,
+        Decision::Enter(..) | Decision::Stay | Decision::Wait(_) => {
+            unreachable!("it has no data of etcd, and has decided")
+        }
+        Decision::Found { present, absent } => {
             tracing::info!(nodes = present.len(), ?absent, "founding a new cluster");
             let scheme = if node.security.tls() == Mode::Require { "https" } else { "http" };
             let unstarted =
@@ -67,15 +60,14 @@ pub(super) fn initial_membership(node: NodeId, cluster: ClusterId, found: Config
     Membership { cluster, configuration: if is_first { found } else { Configuration::UNKNOWN } }
 }
 
-/// Waits until the node can join or found a cluster.
-pub(super) async fn arrive(node: &Node, mesh: &Mesh, mut applicant: Applicant) -> Arrival {
+/// Waits until the node can join or found a cluster. Never returns [`Decision::Wait`].
+pub(super) async fn arrive(node: &Node, mesh: &Mesh, mut applicant: Applicant) -> Decision {
     let (mut reported, mut reported_at) = (String::new(), Instant::now());
     loop {
         let survey = mesh.apply(&applicant.application);
         let reason = match applicant.decide(mesh.now(), &survey) {
-            Decision::Join(directory) => return Arrival::Joins(directory),
-            Decision::Found { present, absent } => return Arrival::Founds { present, absent },
             Decision::Wait(reason) => format!("the cluster is being formed: {reason}"),
+            decision => return decision,
         };
         if reason != reported && reported_at.elapsed() >= REPORT_INTERVAL {
             tracing::warn!("{reason}");

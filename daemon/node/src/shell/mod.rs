@@ -22,6 +22,7 @@ mod rejoin;
 mod removal;
 mod rollback_detection;
 mod run;
+mod succession;
 mod takeover;
 
 pub use error::{REMOVED, RunError};

@@ -42,6 +42,7 @@ use super::pending::Pending;
 use super::rejoin;
 use super::removal;
 use super::rollback_detection::{self, DirectoryCheck, StartCounter};
+use super::succession::Succession;
 use super::takeover::Stopwatch;
 use crate::apply::{Applier, LogWriter, SnapshotServer, StateHandle};
 use crate::cold_reads::{Prefetcher, WarmLeases};
@@ -72,6 +73,10 @@ struct Start {
     mesh: Option<Arc<Mesh>>,
     /// etcd's data, until the node has a cluster.
     conversion: Option<Arc<Conversion>>,
+    /// Set once the node has a cluster, if it runs in etcd's data directory.
+    succession: Option<Arc<Succession>>,
+    /// Cancelled if the node stops in order to convert etcd's data again.
+    retreat: CancellationToken,
     config: Config,
     data_dir: DataDir,
     done: mpsc::UnboundedSender<crate::shared::Done>,
@@ -105,6 +110,7 @@ async fn run_once(
     config: Config,
     staleness: Staleness,
     conversion: Option<Arc<Conversion>>,
+    retreat: CancellationToken,
 ) -> Result<End, RunError> {
     let signals = StopSignals::new()?;
     let is_known_outdated = matches!(staleness, Staleness::Older);
@@ -162,6 +168,8 @@ async fn run_once(
         hub,
         console: None,
         conversion,
+        succession: None,
+        retreat,
         config,
         data_dir,
         done: done_in,
@@ -368,6 +376,7 @@ impl Start {
             election: Election::new(Arc::clone(node), coordinator, session_timeout)
                 .with_mesh(self.mesh.clone()),
             takeover: Stopwatch::default(),
+            succession: self.succession.clone(),
             cluster,
             known_members: Vec::new(),
             long_steps: LongSteps::new(self.config.etcd.as_ref()),

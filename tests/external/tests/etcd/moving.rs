@@ -290,6 +290,11 @@ fn etcd_s_files_are_read_and_written_with_their_whole_content() -> Result<()> {
 }
 
 #[test]
+fn any_majority_serves_if_a_member_is_lost_during_the_move() -> Result<()> {
+    drive("python3", "moving_under_faults.py", &[])
+}
+
+#[test]
 fn three_members_with_kubernetes_and_logins_move_there_and_back() -> Result<()> {
     drive("python3", "moving_there_and_back.py", &[])
 }

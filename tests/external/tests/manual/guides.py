@@ -121,9 +121,13 @@ def from_etcd_and_back() -> None:
         assert in_kvd[1:] == in_etcd, (in_kvd, in_etcd)
         own.run(page.take("scp"))
         stop(members)
-        on_each(settings + page.take("snapshot restore").code)
+        members = on_each(settings + page.take("snapshot restore").code)
         expect_value(own, "kv1", "move/after", "written to kvd")
         assert keys() == in_kvd
+        stop(members)
+        on_each(settings + page.take("back-to-etcd").code)
+        expect_value(own, "kv1", "move/before", "written to etcd")
+        assert keys() == in_etcd
         own.run(page.take("kvd restore"))
 
 

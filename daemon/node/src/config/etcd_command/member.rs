@@ -46,7 +46,8 @@ impl Member {
         let name = given.text("name").unwrap_or("default");
         let dir = given.path("data-dir").unwrap_or_else(|| format!("{name}.etcd").into());
         let has = |part: &str| (machine.exists)(&dir.join(part));
-        let has_etcd_data = has("member/wal") || has("member/snap");
+        // kvd leaves a directory with a note in the place of the database.
+        let has_etcd_data = (has("member/wal") || has("member/snap")) && !has("member/snap/db/README");
         let has_data = has_etcd_data || has(OWN_DIR);
         let listen = Url::list(given, LISTEN, &[Url::localhost(false, 2380)])?;
         let sockets = listen.iter().map(|url| url.socket(LISTEN)).collect::<Result<Vec<_>, _>>()?;

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use kvd_etcd_move::Origin;
 use quorumkv_protocol::membership::Replacement;
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_replica::Timestamp;
@@ -10,6 +11,7 @@ use crate::peers::announcement::{Announcement, Incarnation, ReplicaReport};
 use crate::peers::charter::Charter;
 use crate::peers::directory::Directory;
 use crate::peers::founding::{Applicant, Application, Decision, EtcdData, Survey};
+use crate::peers::moving::{Former, Move, Stage};
 use crate::shared::unstarted::NOBODY;
 
 /// A node that lists the nodes 1 to 3, perhaps with etcd's log up to a term and an index.
@@ -17,6 +19,17 @@ fn applicant(node: u64, rule: Founding, position: Option<(u64, u64)>) -> (u64, A
     let etcd = position.map(|position| EtcdData { cluster: 9, member: node, position });
     let addresses = (1..=3).map(address).collect();
     (node, Applicant::new(Application { addresses, token: String::new(), etcd, backs: None }, None, rule))
+}
+
+/// etcd's data up to a position. Only every tenth entry changes it.
+fn copy((_, index): (u64, u64), stage: Stage) -> Move {
+    Move { origin: Origin { cluster: 9, revision: 2, digest: (index / 10).into() }, stage }
+}
+
+/// A member of a cluster of three that began with etcd's data up to entry 50.
+fn moved(node: u64, cluster: u64, stage: Stage) -> Announcement {
+    let directory = Some(Directory::new(ClusterId::new(cluster), configuration(0, &[1, 2, 3])));
+    Announcement { directory, moving: Some(copy((3, 50), stage)), ..announcement(node) }
 }
 
 fn announcement(node: u64) -> Announcement {
@@ -36,6 +49,7 @@ fn run(
     for tenth in seconds.start * 10..seconds.end * 10 {
         let announce = |(node, it): &(u64, Applicant)| Announcement {
             application: Some(it.application.clone()),
+            moving: it.application.etcd.map(|etcd| copy(etcd.position, Stage::Waiting)),
             ..announcement(*node)
         };
         let connected: Vec<_> = applicants.iter().map(announce).chain(members.iter().cloned()).collect();
@@ -84,7 +98,7 @@ fn nodes_with_other_tokens_or_lists_do_not_count() {
 }
 
 #[test]
-fn the_best_log_of_etcd_founds_and_empty_nodes_never_outvote_it() {
+fn a_log_with_all_acknowledged_writes_founds_and_empty_nodes_never_outvote_it() {
     let with = |positions: [Option<(u64, u64)>; 3]| {
         founded(
             &mut (1..)
@@ -96,6 +110,52 @@ fn the_best_log_of_etcd_founds_and_empty_nodes_never_outvote_it() {
     assert_eq!(with([Some((2, 90)), Some((3, 50)), Some((3, 49))]), Some((2, vec![])));
     assert_eq!(with([None, Some((3, 50)), Some((3, 51))]), Some((3, vec![address(1)])));
     assert_eq!(with([None, None, Some((3, 51))]), None);
+    // A majority lacks the tail of the first log, so that was never acknowledged.
+    assert_eq!(with([Some((3, 60)), Some((3, 50)), Some((4, 51))]), Some((3, vec![])));
+    assert_eq!(with([Some((3, 60)), Some((3, 50)), Some((3, 50))]), Some((2, vec![])));
+    assert_eq!(with([Some((3, 60)), Some((3, 50)), None]), Some((1, vec![address(3)])));
+}
+
+#[test]
+fn a_member_of_etcd_takes_its_id_only_if_no_peer_knows_that_it_has_started() {
+    let decide = |members: &[Announcement]| {
+        run(&mut [applicant(1, Founding::Majority, Some((3, 50)))], members, 0..5).map(|(_, it)| it)
+    };
+    let holder = moved(2, 1, Stage::Holding);
+    let entered = Decision::Enter(holder.directory.clone().unwrap(), holder.moving.unwrap().origin);
+    assert_eq!(decide(std::slice::from_ref(&holder)), Some(entered));
+    assert_eq!(decide(&[moved(2, 1, Stage::Waiting)]), None);
+    let mut foreign = holder.clone();
+    foreign.moving.as_mut().unwrap().origin.cluster = 8;
+    assert_eq!(decide(&[foreign]), None);
+    let mut witness = moved(3, 1, Stage::Waiting);
+    witness.directory.as_mut().unwrap().record(NodeId::new(1), Charter::new("", None, &[]));
+    assert_eq!(decide(&[holder, witness]), None);
+}
+
+#[test]
+fn a_node_with_the_data_of_its_cluster_leaves_it_only_for_an_established_one() {
+    use Stage::{Established, Holding, Waiting};
+    for (has_data, others, expected) in [
+        (true, &[][..], "stays"),
+        (true, &[(2, Holding)], "stays"),
+        (true, &[(1, Holding), (2, Established)], "enters"),
+        (false, &[(2, Holding)], "enters"),
+        (false, &[(1, Holding), (2, Holding)], "stays"),
+        (false, &[(1, Waiting)], "waits"),
+    ] {
+        let mut nodes = [applicant(1, Founding::Majority, Some((3, 50)))];
+        nodes[0].1.former = Some(Former { cluster: CLUSTER, has_data });
+        let members: Vec<_> =
+            (2..).zip(others).map(|(node, &(cluster, stage))| moved(node, cluster, stage)).collect();
+        let found = match run(&mut nodes, &members, 0..5) {
+            Some((_, Decision::Stay)) => "stays",
+            Some((_, Decision::Enter(directory, _))) if directory.cluster != CLUSTER => "enters",
+            None => "waits",
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(found, expected, "{has_data} {others:?}");
+    }
 }
 
 #[test]

@@ -46,6 +46,9 @@ impl Owner {
         effects: Effects,
         status: &Status,
     ) -> (Option<LogIndex>, Vec<ElectionAction>) {
+        if let Some(succession) = &self.succession {
+            succession.before_logging(&effects.log, &self.node);
+        }
         self.node.routes.send_all(effects.sends);
         if effects.persist.is_some() {
             self.log.submit(&effects.log, effects.persist, effects.when_durable);

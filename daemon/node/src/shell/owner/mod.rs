@@ -32,6 +32,7 @@ use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::pending::Pending;
 use super::rollback_detection::StartCounter;
+use super::succession::Succession;
 use super::takeover::Stopwatch;
 use crate::apply::{Applier, LogWriter, SnapshotServer, StateHandle};
 use crate::cold_reads::Prefetcher;
@@ -64,6 +65,8 @@ pub(super) struct Owner {
     pub(super) prefetcher: Prefetcher,
     pub(super) election: Election,
     pub(super) takeover: Stopwatch,
+    /// Set if the node runs in etcd's data directory.
+    pub(super) succession: Option<Arc<Succession>>,
     pub(super) cluster: ClusterId,
     pub(super) links: Links<Event>,
     pub(super) long_steps: LongSteps,

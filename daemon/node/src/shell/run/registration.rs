@@ -15,6 +15,7 @@ use crate::shared::unstarted::awaits_founders;
 use crate::shared::{AWAITS_FOUNDERS, MemberProfile};
 use crate::shell::conversion::Outcome;
 use crate::shell::error::RunError;
+use crate::shell::succession::Succession;
 use crate::shell::{bootstrap, founding};
 
 /// The mesh's directory. Older builds refuse unknown files in the data directory, but not in the log's folder.
@@ -44,20 +45,28 @@ impl Start {
             return Ok(Continue(()));
         };
         let mut directory = match (self.data_dir.identity().membership.clone(), self.conversion.take()) {
-            (Some(Membership { cluster, configuration }), _) => Directory::new(cluster, configuration),
-            (None, Some(conversion)) => {
-                match Arc::clone(&conversion).form(&self.node, mesh, &mut self.data_dir).await? {
-                    Outcome::Joined(directory) => directory,
-                    Outcome::Founds(membership) => return Ok(Break(End::Converted(conversion, membership))),
+            (_, Some(conversion)) => match conversion.form(&self.node, mesh, &mut self.data_dir).await? {
+                Outcome::Continues(directory) => directory,
+                Outcome::Enters(destination) => {
+                    return Ok(Break(End::Converted(conversion, Box::new(destination))));
                 }
-            }
+            },
+            (Some(Membership { cluster, configuration }), None) => Directory::new(cluster, configuration),
             (None, None) => founding::form(&self.node, peers, mesh, &mut self.data_dir).await?,
         };
         directory.commit(&self.node.state().configuration());
         if awaits_founders(&directory.configuration) && directory.configuration.is_voter(self.node.id) {
             tracing::info!("{AWAITS_FOUNDERS}");
         }
+        self.succession = Succession::open(&self.config, directory.cluster).await?;
         mesh.enter(directory, peers, self.data_dir.log().join(DIRECTORY_FILE));
+        if let Some(succession) = self.succession.clone() {
+            self.until_closing(succession.follow(
+                Arc::clone(&self.node),
+                Arc::clone(mesh),
+                self.retreat.clone(),
+            ));
+        }
         Ok(Continue(()))
     }
 

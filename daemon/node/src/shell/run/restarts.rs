@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use kvd_data_dir::{DataDir, Membership};
+use kvd_data_dir::DataDir;
 use quorumkv_protocol::NodeId;
 use quorumkv_server::signals::StopSignals;
+use tokio_util::sync::CancellationToken;
 
 use super::run_once;
 use crate::config::{Config, Storage};
-use crate::shell::conversion::Conversion;
+use crate::shell::conversion::{Conversion, Destination};
 use crate::shell::error::RunError;
 
 /// Why a run of the node finished.
@@ -17,8 +18,8 @@ pub(super) enum End {
     Stopped,
     /// It has to restart at once.
     Restart(Staleness),
-    /// It has to restart with etcd's data, as the founder of this cluster.
-    Converted(Arc<Conversion>, Membership),
+    /// It has to restart as its member of etcd, in this cluster.
+    Converted(Arc<Conversion>, Box<Destination>),
 }
 
 /// Whether the last start found the data directory to be stale.
@@ -44,20 +45,30 @@ pub async fn run(config: Config) -> Result<(), RunError> {
     if let Some(pod) = &config.pod {
         pod.clear_if_removed()?;
     }
-    let mut conversion = tokio::select! {
-        prepared = Conversion::prepare(&config) => prepared?,
-        _ = signals.next() => return Ok(()),
-    };
+    // Whether etcd's data is due for a conversion, and whether that repeats an earlier one.
+    let mut due = Some(false);
     loop {
-        let ended = run_once(config.clone(), staleness, conversion.take()).await;
+        let mut conversion = None;
+        if let Some(again) = due.take() {
+            conversion = tokio::select! {
+                prepared = Conversion::prepare(&config, again) => prepared?,
+                _ = signals.next() => return Ok(()),
+            };
+        }
+        let retreat = CancellationToken::new();
+        let ended = run_once(config.clone(), staleness, conversion, retreat.clone()).await;
         if let (Err(RunError::Removed { .. }), Some(pod)) = (&ended, &config.pod) {
             pod.mark_removed();
         }
         staleness = match ended? {
+            End::Stopped if retreat.is_cancelled() => {
+                due = Some(true);
+                Staleness::None
+            }
             End::Stopped => return Ok(()),
             End::Restart(found) => found,
-            End::Converted(conversion, membership) => {
-                conversion.install(membership).await?;
+            End::Converted(conversion, destination) => {
+                conversion.install(*destination).await?;
                 Staleness::None
             }
         };

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from etcd_members import ALL_KEYS, Gateway, Members, RefusedError
-from kube_api import Json
+from kube_api import PATIENCE, Json
+from systems import Command
 
 ROOT, APP = "root:first", "admin:second"
 ETCD = ["etcd", "--bcrypt-cost=4"]
@@ -80,6 +81,16 @@ def check_content(members: Members, mark: int, expected: Json) -> None:
 def etcd_files(members: Members) -> dict[Path, bytes]:
     paths = [path for folder in ("snap", "wal") for path in members.directory.glob(f"*/member/{folder}/*")]
     return {path: hashlib.sha1(path.read_bytes()).digest() for path in paths if path.suffix != ".tmp"}
+
+
+def bring_back(members: Members) -> None:
+    """Also checks that neither etcd nor a copy of its database gets the old data before."""
+    for port in members.ports():
+        copy: Command = ["cp", members.data_dir(port) / "member/snap/db", members.directory]
+        for command in (members.command(ETCD, port), copy):
+            done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
+            assert done.returncode > 0 and "member/snap/db" in done.stderr, done
+        subprocess.run([members.kvd[0], "back-to-etcd", members.data_dir(port)], check=True)
 
 
 def save(members: Members, name: str) -> Path:

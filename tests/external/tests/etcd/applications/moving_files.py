@@ -1,6 +1,7 @@
 """kvd reads the log, the database and the snapshot of a real etcd, and etcd reads kvd's snapshot."""
 
 import gzip
+import json
 import random
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ from moving_content import (
     APP,
     ETCD,
     ROOT,
+    bring_back,
     check_content,
     content,
     enable_logins,
@@ -156,6 +158,12 @@ def check_restore(member: Members, snapshot: bytes, expected: Json) -> None:
     shutil.rmtree(member.data_dir())
 
 
+def check_default_bump(member: Members, snapshot: Path) -> None:
+    command: Command = [member.kvd[0], "restore", snapshot, "--to", member.directory / "bumped", "--json"]
+    done = subprocess.run(command, capture_output=True, check=True)
+    assert int(json.loads(done.stdout)["bump"]) >= 10**9, done
+
+
 def check_unusable_logs(member: Members) -> None:
     database = member.data_dir() / "member/snap/db"
     member.start_as(QUICK_ETCD)
@@ -186,7 +194,9 @@ def main(data: str) -> None:
     before = etcd_files(member)
     member.start_as(member.kvd)
     check_content(member, MARK, expected)
+    assert etcd_files(member) == before, "reads and logins leave etcd a way back"
     say("the replayed log equals etcd")
+    check_default_bump(other, by_etcd)
     check_restore(other, gzip.compress(by_etcd.read_bytes()), expected)
 
     # The first login on etcd's port has made the password usable on the native one.
@@ -199,15 +209,14 @@ def main(data: str) -> None:
     write(root, Gateway(member.base, APP), 40)
     expected, by_kvd = content(member.base, MARK), save(member, "by-kvd.db")
     member.stop()
+    bring_back(member)
     assert etcd_files(member) == before
     check_restore(other, by_kvd.read_bytes()[:-32], expected)
 
     restore_by_etcd(by_kvd, other)
-    for program in (other.kvd, QUICK_ETCD):
+    for program in (other.kvd, other.kvd, QUICK_ETCD):
         other.stop()
-        if program == QUICK_ETCD:
-            (other.data_dir() / "member/snap/db").touch()
-            check_refusal(other.command(other.kvd, other.base), "restored or copied here again")
+        (other.data_dir() / "member/snap/db").touch()
         other.start_as(program)
         check_content(other, MARK, expected)
         Gateway(other.base, "new:third")
@@ -220,7 +229,10 @@ def main(data: str) -> None:
     shutil.rmtree(other.data_dir() / "member/snap")
     other.start_as(other.kvd)
     check_content(other, MARK, expected)
+    member.start_as(member.kvd)
+    member.stop()
     stale = member.data_dir() / "member/snap/db"
+    assert stale.is_dir(), "a start of kvd retires the database again"
     check_refusal([member.kvd[0], "restore", stale, "--to", member.directory / "new"], "since the move")
     shutil.rmtree(member.data_dir() / "member/kvd")
     (member.data_dir() / "member/kvd").mkdir()

@@ -8,6 +8,7 @@ from moving_content import (
     APP,
     ETCD,
     ROOT,
+    bring_back,
     check_content,
     content,
     enable_logins,
@@ -73,6 +74,7 @@ def main(data: str) -> None:
     check_content(members, MARK, expected)
     restore_by_etcd(save(members, "snapshot.db"), back)
     members.stop()
+    bring_back(members)
     assert etcd_files(members) == before
 
     back.start_as(ETCD)
