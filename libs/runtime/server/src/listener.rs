@@ -4,10 +4,12 @@
 mod limit;
 #[cfg(test)]
 mod tests;
+pub mod unix;
 
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -57,12 +59,18 @@ pub struct ListenError {
 #[derive(Debug)]
 pub struct Listener {
     /// Never empty.
-    sockets: Vec<TcpListener>,
+    sockets: Vec<Socket>,
     address: SocketAddr,
     limit: Arc<ConnectionLimit>,
     /// `Some` if the listener evicts at its limit, and does not refuse.
     handshakes: Option<PendingHandshakes>,
     warnings: LogLimit,
+}
+
+#[derive(Debug)]
+enum Socket {
+    Tcp(TcpListener),
+    Unix(unix::SocketFile),
 }
 
 /// An accepted connection, with `TCP_NODELAY` and [`KEEPALIVE`].
@@ -90,8 +98,20 @@ impl Listener {
             Ok((socket.local_addr()?, socket.listen(BACKLOG)?))
         };
         let (address, socket) = bind().map_err(|source| ListenError { address, source })?;
+        Ok(Self::new(Socket::Tcp(socket), address))
+    }
+
+    /// Binds a [Unix socket](unix). It has no limit yet.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn bind_unix(path: &Path) -> io::Result<Self> {
+        Ok(Self::new(Socket::Unix(unix::SocketFile::bind(path)?), unix::ADDRESS))
+    }
+
+    fn new(socket: Socket, address: SocketAddr) -> Self {
         let limit = ConnectionLimit::new(usize::MAX, None);
-        Ok(Self { sockets: vec![socket], address, limit, handshakes: None, warnings: LogLimit::default() })
+        Self { sockets: vec![socket], address, limit, handshakes: None, warnings: LogLimit::default() }
     }
 
     /// Also accepts at the addresses of `other`, within this listener's limit.
@@ -169,7 +189,7 @@ impl Listener {
             };
             match self.limit.acquire(address.ip().to_canonical()) {
                 Ok(slot) => {
-                    // These fail only on a connection that is broken, which its first read reports.
+                    // These fail only on a Unix socket, or on a broken connection, which its first read reports.
                     let _ = stream.set_nodelay(true);
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
                     let eviction = self.handshakes.as_mut().map(PendingHandshakes::begin).unwrap_or_default();
@@ -187,7 +207,11 @@ impl Listener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
         // The sockets take turns, so that a busy one starves no other.
         self.sockets.rotate_left(1);
-        self.sockets.iter().map(|socket| socket.poll_accept(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+        let poll = |socket: &Socket| match socket {
+            Socket::Tcp(socket) => socket.poll_accept(cx),
+            Socket::Unix(socket) => socket.poll_accept(cx),
+        };
+        self.sockets.iter().map(poll).find(Poll::is_ready).unwrap_or(Poll::Pending)
     }
 }
 
@@ -206,7 +230,7 @@ pub fn set_silence_timeout(stream: &TcpStream, silence: Duration) -> io::Result<
 /// Makes a connection of an HTTP port fail if its client takes none of the bytes that wait for it for 30 s. The
 /// system sees the progress of a slow reader long before a write would return.
 pub fn set_write_timeout(stream: &TcpStream) {
-    // This fails only on a connection that is broken, which its first read reports.
+    // This fails only on a Unix socket, or on a broken connection, which its first read reports.
     let _ = SockRef::from(stream).set_tcp_user_timeout(Some(WRITE_TIMEOUT));
 }
 
