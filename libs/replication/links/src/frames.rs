@@ -9,8 +9,9 @@ use quorumkv_protocol::entry::Payload;
 use quorumkv_protocol::frame::{
     self, FrameDecoder, FrameError, HEADER_LENGTH, HELLO_FRAME_LIMIT, PEER_FRAME_LIMIT,
 };
+use quorumkv_protocol::hello::Welcome;
 use quorumkv_secure::{ReadHalf, Stream};
-use quorumkv_server::listener::set_silence_timeout;
+use quorumkv_server::listener::{set_silence_timeout, unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -22,6 +23,9 @@ use crate::routes::OutgoingFrame;
 
 /// The writing half of a connection. TLS may keep what it has taken, so every function here flushes.
 pub type Writer = quorumkv_secure::WriteHalf;
+
+/// A connection after its handshake, and the other side's answer.
+pub type Opened = (Reader, Writer, Welcome);
 
 /// A connection without a handshake is closed after this time.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -232,9 +236,11 @@ impl Reader {
 
 /// Splits a new connection. At first, it only accepts a Hello.
 pub fn split(stream: Stream) -> io::Result<(Reader, Writer)> {
-    stream.tcp().set_nodelay(true)?;
-    // So a vanished peer is noticed within seconds. TCP alone gives up only after many minutes.
-    set_silence_timeout(stream.tcp(), SILENCE_TIMEOUT)?;
+    if !unix::is_unix(stream.tcp()) {
+        stream.tcp().set_nodelay(true)?;
+        // So a vanished peer is noticed within seconds. TCP alone gives up only after many minutes.
+        set_silence_timeout(stream.tcp(), SILENCE_TIMEOUT)?;
+    }
     let (half, write) = stream.into_split();
     let decoder = FrameDecoder::new(HELLO_FRAME_LIMIT);
     Ok((

@@ -9,6 +9,7 @@ use quorumkv_protocol::hello::{Hello, HelloReply, Role};
 use quorumkv_protocol::login::{Credentials, LoginProof, ScramMessage};
 use quorumkv_secure::scram::Binding;
 use quorumkv_secure::{AcceptError, Caller, PLAIN_REFUSED, Security, Stream, alpn};
+use quorumkv_server::listener::unix;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -54,14 +55,18 @@ impl From<ConnectionError> for Denial {
 }
 
 impl Greeting {
-    /// Performs the TLS handshake if the other side begins one, and receives its `Hello`.
+    /// Performs the TLS handshake if the port has `security` and the other side begins one, and receives its `Hello`.
     pub(crate) async fn receive(
-        security: &Security,
+        security: Option<&Security>,
         socket: TcpStream,
         address: SocketAddr,
     ) -> Result<Self, ConnectionError> {
-        let local_address = socket.local_addr()?;
-        let (stream, is_plain_refused) = match security.accept(socket, alpn::QUORUMKV).await {
+        let local_address = if unix::is_unix(&socket) { unix::ADDRESS } else { socket.local_addr()? };
+        let accepted = match security {
+            Some(security) => security.accept(socket, alpn::QUORUMKV).await,
+            None => Ok(socket.into()),
+        };
+        let (stream, is_plain_refused) = match accepted {
             Ok(stream) => (stream, false),
             // The Hello is still read: closing with unread bytes resets the connection, and loses the refusal.
             Err(AcceptError::Plain(socket)) => (Stream::from(socket), true),

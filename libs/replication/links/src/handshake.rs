@@ -48,6 +48,11 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Its certificates and modes.
     fn security(&self) -> &Security;
 
+    /// Whether this listener is without TLS whatever the modes are, as one of etcd's `http` URLs is.
+    fn is_plain(&self) -> bool {
+        false
+    }
+
     /// The addresses of the members, whose hosts their certificates have to name.
     fn address_book(&self) -> &AddressBook;
 
@@ -145,7 +150,8 @@ impl<H: PeerHandler> PeerListener<H> {
         address: SocketAddr,
     ) -> Result<(Handshake, Option<H::Client>, ConnectionGuard), ConnectionError> {
         let security = self.handler.security();
-        let mut greeting = Greeting::receive(security, stream, address).await?;
+        let tls = (!self.handler.is_plain()).then_some(security);
+        let mut greeting = Greeting::receive(tls, stream, address).await?;
         let identified = self.identify(&mut greeting).await;
         let local = self.handler.identity();
         let checked = identified.and_then(|identified| {

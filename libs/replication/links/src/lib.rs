@@ -4,6 +4,7 @@
 pub mod address_book;
 mod admission;
 pub mod budget;
+pub mod destination;
 pub mod dial;
 pub mod frames;
 pub mod greeting;

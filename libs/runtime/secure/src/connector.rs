@@ -100,13 +100,13 @@ impl ClientTls {
     /// A node as the client of ports that have this policy.
     pub(crate) fn with_policy(
         ca: Option<PathBuf>,
-        own: Arc<dyn ResolvesClientCert>,
+        own: Option<Arc<dyn ResolvesClientCert>>,
         policy: &PortPolicy,
     ) -> Result<Self, FileError> {
         let trust =
             if policy.is_self_signed { Trust::Anyone } else { ca.map_or(Trust::System, Trust::Authority) };
-        let identity = policy.client_identity.clone().map_or(Identity::Server(own), Identity::Files);
-        Self::open(trust, Some(identity), HostRule::AlternativeNames, policy.clone())
+        let identity = policy.client_identity.clone().map(Identity::Files).or(own.map(Identity::Server));
+        Self::open(trust, identity, HostRule::AlternativeNames, policy.clone())
     }
 
     fn open(

@@ -1,7 +1,7 @@
 //! Accepts and opens connections as `--tls` demands.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 
 use thiserror::Error;
@@ -65,7 +65,11 @@ impl Security {
     pub async fn accept_tls(&self, stream: TcpStream, alpn: Protocols) -> io::Result<Stream> {
         let acceptor = self.material().and_then(|material| material.acceptor.as_ref());
         let acceptor = acceptor.ok_or_else(|| io::Error::other("this server has no certificate"))?.get();
-        let address = stream.peer_addr()?;
+        let address = match stream.peer_addr() {
+            // A Unix socket has no address.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => (Ipv4Addr::LOCALHOST, 0).into(),
+            address => address?,
+        };
         let _open = HandshakeGuard::new(&self.0.counters);
         // Boxed, or the task of every plain connection would have room for a handshake.
         let stream = Box::pin(acceptor.accept(stream, alpn)).await.inspect_err(|error| {
@@ -157,7 +161,8 @@ where
     }
     let tls = tls.map_err(|missing| TlsFailure::error(FailureKind::Other, missing))?;
     let stream = dial().await?;
-    stream.set_nodelay(true)?;
+    // This fails only on a Unix socket, or on a broken connection, which the handshake reports.
+    let _ = stream.set_nodelay(true);
     match Box::pin(tls.handshake(stream, host, alpn)).await {
         Err(error) if mode == Mode::Allow && is_not_tls(&error) => Ok(dial().await?.into()),
         result => result,

@@ -63,8 +63,10 @@ impl Material {
         let audit_log = |path| AuditLog::open(path, Arc::clone(&shared.counters));
         Ok(Self {
             to_nodes: match (&shared.policy, acceptor.clone()) {
-                (Some(policy), Some(own)) if policy.is_for_nodes => {
-                    Some(ClientTls::with_policy(settings.ca.clone(), own, policy)?)
+                (Some(policy), own)
+                    if policy.is_for_nodes && (own.is_some() || settings.tls != Mode::Off) =>
+                {
+                    Some(ClientTls::with_policy(settings.ca.clone(), own.map(|own| own as _), policy)?)
                 }
                 _ => client(settings.tls, settings.ca.as_ref())?,
             },
