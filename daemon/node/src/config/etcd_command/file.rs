@@ -18,9 +18,10 @@ pub(super) fn parse(text: &str) -> Result<Given, String> {
         _ => Err(problem.to_owned()),
     };
     for (key, node) in entries(yaml::parse(text)?, "it must be YAML with lines such as `name: a`, or JSON")? {
+        let key = key.to_ascii_lowercase();
         if SECTIONS.contains(&&*key) {
             for (inner, node) in entries(node, &format!("{key} must be a mapping"))? {
-                add(&mut given, &format!("{key}.{inner}"), node)?;
+                add(&mut given, &format!("{key}.{}", inner.to_ascii_lowercase()), node)?;
             }
         } else {
             add(&mut given, &key, node)?;

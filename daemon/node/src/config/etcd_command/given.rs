@@ -73,6 +73,7 @@ impl Given {
             return Err(format!("invalid value {value:?}: expected {}", kind.expected()));
         }
         self.values.insert(name, value.to_owned());
+        self.lists.remove(name);
         Ok(())
     }
 

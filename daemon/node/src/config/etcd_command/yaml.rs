@@ -5,7 +5,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
+};
 
 /// Bounds the size of a document, and what its aliases expand to.
 const MAX_BYTES: usize = 1 << 20;
@@ -16,7 +18,7 @@ pub(super) enum Node {
     /// A null is the empty text.
     Text(String),
     List(Vec<Node>),
-    /// The keys are in lower case, because etcd ignores their case.
+    /// etcd reads the keys in this order, and only then ignores their case.
     Mapping(BTreeMap<String, Node>),
 }
 
@@ -69,7 +71,7 @@ impl<'de> Visitor<'de> for Builder<'_> {
     type Value = Node;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a value without a tag")
+        formatter.write_str("a value")
     }
 
     as_text!(visit_str: &str, visit_bool: bool, visit_f64: f64);
@@ -81,6 +83,11 @@ impl<'de> Visitor<'de> for Builder<'_> {
 
     fn visit_none<E: Error>(self) -> Result<Node, E> {
         self.visit_str("")
+    }
+
+    /// etcd ignores a tag that it does not know.
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
+        tagged.variant::<String>()?.1.newtype_variant_seed(self)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
@@ -103,7 +110,7 @@ impl<'de> Visitor<'de> for Builder<'_> {
                         mapping.extend(source);
                     }
                 }
-                (Node::Text(key), value) => drop(mapping.insert(key.to_ascii_lowercase(), value)),
+                (Node::Text(key), value) => drop(mapping.insert(key, value)),
                 _ => return Err(A::Error::custom("a key must be text")),
             }
         }
