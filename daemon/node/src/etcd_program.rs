@@ -60,14 +60,19 @@ fn prepare(launch: Launch) -> Result<Config, Box<dyn Error>> {
         tracing::warn!("{warning}");
     }
     open_files::raise_file_limit();
-    for security in config.etcd_mode.iter().map(|mode| &mode.client_security).chain([&config.common.security])
-    {
+    let clients = config.etcd_mode.iter().map(|mode| (&mode.client_security, true));
+    // A member without an https URL loads these only when it dials one.
+    let ports = config.etcd_mode.iter().map(|mode| &mode.peer_port).filter(|port| !port.has_tls());
+    let dialing = ports.map(|port| (&port.dialing, false));
+    for (security, is_served) in clients.chain([(&config.common.security, true)]).chain(dialing) {
         if security.policy().is_some_and(|policy| policy.is_self_signed)
             && let (Some(cert), Some(key)) = (&security.settings().cert, &security.settings().key)
         {
             certs::ensure_self_signed(cert, key, &hosts, self_signed_years)?;
         }
-        security.load()?;
+        if is_served {
+            security.load()?;
+        }
         signals::reload_on_hangup(security);
     }
     Ok(config)

@@ -2,7 +2,7 @@
 //!
 //! | Module | What it does |
 //! |---|---|
-//! | `config`, `etcd_program`, `files` | the settings, also from etcd's command line, and the limit of open files |
+//! | `config`, `etcd_program`, `url`, `files` | the settings, also from etcd's command line, its URLs, and the limit of open files |
 //! | `shell` | the owner of the replica; start and end of a node |
 //! | `serve` | the listener, clients, forwarding to the leader |
 //! | `shared` | what a node's tasks share, messages to the owner, reply queues |
@@ -30,6 +30,7 @@ mod peers;
 mod serve;
 mod shared;
 mod shell;
+mod url;
 mod watch;
 
 pub use console::controls;

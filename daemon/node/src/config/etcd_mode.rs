@@ -1,19 +1,21 @@
 //! The settings that only etcd's command line can express.
 
+use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorumkv_etcd::port::PortRules;
 use quorumkv_protocol::history::Retention;
 use quorumkv_secure::{Mode, Secret, Security};
 
+use super::PeerPort;
+
 /// The further settings of a node in etcd's place. The node's own security is that of its peer port.
 #[derive(Clone, Debug)]
 pub struct EtcdMode {
-    /// The addresses of the node's native port.
-    pub peer_addresses: Vec<SocketAddr>,
-    /// Whether later starts should recall the peer URLs.
-    pub records_urls: bool,
+    /// The node's native port.
+    pub(crate) peer_port: PeerPort,
     /// The addresses for clients and metrics.
     pub endpoints: Vec<Endpoint>,
     /// The certificates of those that have TLS.
@@ -30,13 +32,42 @@ pub struct EtcdMode {
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// The address to listen on.
-    pub address: SocketAddr,
+    pub address: Socket,
     /// Whether it takes plain connections, those with TLS, or both.
     pub tls: Mode,
     /// Whether it serves only health and metrics.
     pub is_for_probes: bool,
     /// The requests that it takes.
     pub rules: Arc<PortRules>,
+}
+
+/// What a listen URL binds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Socket {
+    /// A port; any free one for 0.
+    Tcp(SocketAddr),
+    /// The path of a Unix socket.
+    Unix(PathBuf),
+}
+
+impl Socket {
+    pub(crate) const fn tcp(&self) -> Option<SocketAddr> {
+        if let Self::Tcp(address) = self { Some(*address) } else { None }
+    }
+
+    /// Whether both would bind the same.
+    pub(crate) fn collides_with(&self, other: &Self) -> bool {
+        self == other && self.tcp().is_none_or(|address| address.port() > 0)
+    }
+}
+
+impl fmt::Display for Socket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => write!(f, "{address}"),
+            Self::Unix(path) => write!(f, "{}", path.display()),
+        }
+    }
 }
 
 /// The bounds of the history.

@@ -5,6 +5,7 @@ mod etcd;
 pub(crate) mod etcd_command;
 mod etcd_mode;
 pub mod flags;
+mod peer_port;
 mod peers;
 
 use std::net::IpAddr;
@@ -25,8 +26,9 @@ use flags::Flags;
 
 pub use console::{ConsoleConfig, ConsolePort};
 pub use etcd::{EtcdConfig, EtcdConfigError};
-pub use etcd_mode::{Compaction, Endpoint, EtcdMode};
+pub use etcd_mode::{Compaction, Endpoint, EtcdMode, Socket};
 pub use flags::Storage;
+pub(crate) use peer_port::PeerPort;
 pub use peers::{Founding, PeersConfig, PeersError};
 
 /// The name of the program, and its defaults.
@@ -168,7 +170,10 @@ impl Config {
 
     /// Opens this node's connections to other nodes.
     pub(crate) fn dialer(&self) -> Dialer {
-        Dialer::new(self.common.security.clone(), Some(&self.advertise.to_string()))
+        let dialer = Dialer::new(self.common.security.clone(), Some(&self.advertise.to_string()));
+        let Some(EtcdMode { peer_port, .. }) = &self.etcd_mode else { return dialer };
+        dialer.set_destinations(peer_port.destinations());
+        dialer.with_tls(peer_port.dialing.clone())
     }
 
     /// The addresses at which etcd's API is served.
@@ -177,7 +182,12 @@ impl Config {
             (Some(mode), _) => mode.endpoints.clone(),
             (None, Some(etcd)) => {
                 let tls = self.common.security.tls();
-                vec![Endpoint { address: etcd.listen, tls, is_for_probes: false, rules: Default::default() }]
+                vec![Endpoint {
+                    address: Socket::Tcp(etcd.listen),
+                    tls,
+                    is_for_probes: false,
+                    rules: Default::default(),
+                }]
             }
             (None, None) => Vec::new(),
         }

@@ -30,7 +30,7 @@ impl NodeAccounts {
     pub(super) fn unguarded_port(&self) -> Option<SocketAddr> {
         let security = &self.node.security;
         let are_nodes_proven = match security.policy() {
-            Some(policy) => policy.requires_certificate,
+            Some(policy) => policy.requires_certificate && !self.node.settings.has_plain_peer_url,
             None => security.tls() == Mode::Require || security.login() == Mode::Require,
         };
         (!are_nodes_proven && !self.native.ip().to_canonical().is_loopback()).then_some(self.native)

@@ -88,7 +88,11 @@ impl NodeCluster {
         }
         let profile = self.node.topology.profiles.borrow().get(&member.node).cloned().unwrap_or_default();
         let (mut peer_urls, mut client_urls) = (profile.peer_urls, profile.client_urls);
-        // After an update, the profile has the old URLs until the member is restarted.
+        if let Some(listed) = self.node.topology.peer_urls.borrow().get(&member.node) {
+            peer_urls = crate::url::texts(listed);
+            peer_urls.sort();
+        }
+        // Without etcd's command line, the profile has the old URLs until an updated member is restarted.
         if !peer_urls.iter().filter_map(|url| PeerUrls::parse(url)).any(|url| url.contains(address)) {
             // Peers do not speak HTTP, but etcd's tools parse no other scheme.
             let scheme = if self.node.security.tls() == Mode::Require { "https" } else { "http" };

@@ -11,6 +11,7 @@ use super::directory::Directory;
 use super::founding::Application;
 use super::generation::{Generation, GenerationId};
 use super::moving::Move;
+use super::urls::UrlRecords;
 
 /// Identifies one run of a node. It is random, and lives exactly as long as the memory of the node's keeper.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -22,10 +23,10 @@ pub(crate) enum Message {
     Announcement(Box<Announcement>),
     Keepalive,
     Keeper(GenerationId, memory::Message),
-    /// An announcement with the charters of its directory. It takes the place of the first from protocol 6 on.
-    Chartered(Box<Announcement>, Charters),
+    /// An announcement with the charters and URLs of its directory. It takes the place of the first from protocol 6 on.
+    Chartered(Box<Announcement>, Charters, UrlRecords),
     /// Like the one before, from a node that has moved from etcd, or is about to.
-    Moving(Box<Announcement>, Charters, Move),
+    Moving(Box<Announcement>, Charters, UrlRecords, Move),
 }
 
 impl Message {
@@ -34,9 +35,10 @@ impl Message {
         match self {
             Self::Announcement(own) if version >= CHARTERS => {
                 let charters = own.directory.as_ref().map(|it| it.charters.clone()).unwrap_or_default();
+                let urls = own.directory.as_ref().map(|it| it.urls.clone()).unwrap_or_default();
                 match own.moving {
-                    Some(moving) => Self::Moving(own, charters, moving),
-                    None => Self::Chartered(own, charters),
+                    Some(moving) => Self::Moving(own, charters, urls, moving),
+                    None => Self::Chartered(own, charters, urls),
                 }
             }
             message => message,
@@ -45,7 +47,7 @@ impl Message {
 
     /// The announcement, if it is one.
     pub(crate) fn announcement(&self) -> Option<&Announcement> {
-        if let Self::Announcement(peer) | Self::Chartered(peer, _) | Self::Moving(peer, ..) = self {
+        if let Self::Announcement(peer) | Self::Chartered(peer, ..) | Self::Moving(peer, ..) = self {
             Some(peer)
         } else {
             None

@@ -9,6 +9,7 @@ use quorumkv_protocol::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::charter::{Charter, Charters};
+use super::urls::UrlRecords;
 use crate::shared::MemberProfile;
 
 /// The members of a cluster, and what they have registered.
@@ -23,6 +24,9 @@ pub(crate) struct Directory {
     /// Earlier releases cannot decode a further field, so messages and the file carry it beside the directory.
     #[serde(skip)]
     pub(crate) charters: Charters,
+    /// Carried like the charters.
+    #[serde(skip)]
+    pub(crate) urls: UrlRecords,
 }
 
 /// Where a node is reached.
@@ -34,13 +38,14 @@ pub(crate) struct Registration {
 }
 
 impl Directory {
-    pub(crate) const fn new(cluster: ClusterId, configuration: Configuration) -> Self {
+    pub(crate) fn new(cluster: ClusterId, configuration: Configuration) -> Self {
         Self {
             cluster,
             configuration,
             registrations: BTreeMap::new(),
             starts: BTreeMap::new(),
             charters: BTreeMap::new(),
+            urls: UrlRecords::default(),
         }
     }
 
@@ -53,6 +58,7 @@ impl Directory {
                 self.registrations.remove(&removed.node);
                 self.starts.remove(&removed.node);
                 self.charters.remove(&removed.node);
+                self.urls.forget(removed.node);
             }
         }
     }
@@ -75,6 +81,7 @@ impl Directory {
             {
                 self.charters.insert(node, theirs);
             }
+            self.urls.merge(&other.urls, node);
             if let Some(&starts) = other.starts.get(&node) {
                 self.count(node, starts);
             }

@@ -71,21 +71,26 @@ impl Mesh {
     /// The addresses of the members, and the seeds while this node hears no leader.
     pub(super) fn addresses(&self) -> BTreeSet<String> {
         let shared = self.shared.lock();
-        let Announcement { node, address, directory, replica, .. } = &shared.participant.own;
+        let Announcement { node, address, directory, replica, application, .. } = &shared.participant.own;
         let configurations =
             directory.iter().map(|it| &it.configuration).chain(replica.iter().map(|it| &it.configuration));
         let members = configurations.flat_map(|it| it.members()).filter(|it| it.node != *node);
         let registered = directory.iter().flat_map(|it| &it.registrations).map(|(_, (_, it))| &it.address);
         let is_led = replica.as_ref().is_some_and(|it| it.leader.is_some());
+        // A member's flags may have outdated schemes, which its directory corrects.
+        let seeks = !is_led && (directory.is_some() || application.is_some());
         let all =
-            members.map(|it| &it.address).chain(registered).chain(shared.seeds.iter().filter(|_| !is_led));
+            members.map(|it| &it.address).chain(registered).chain(shared.seeds.iter().filter(|_| seeks));
         all.filter(|it| *it != address && !is_unstarted(it)).cloned().collect()
     }
 
     async fn follow_addresses(self: Arc<Self>) {
         let (mut changes, mut dialed) = (self.changes.subscribe(), BTreeMap::<String, DropGuard>::new());
+        let mut added = BTreeMap::new();
         loop {
             let addresses = self.addresses();
+            // In this order, no address is dialled before its scheme is known.
+            self.publish_urls(&mut added);
             dialed.retain(|address, _| addresses.contains(address));
             self.shared.lock().contacts.retain(|address, _| addresses.contains(address));
             for address in addresses {

@@ -15,9 +15,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::announcement::{Announcement, Incarnation, Message, ReplicaReport};
+use super::directory::Directory;
 use super::founding::{Application, Survey};
 use super::links::Contact;
 use super::moving::Move;
+use super::listing::Listing;
 use super::participant::{Effect, Input, LinkId, Participant};
 use crate::config::{Config, PeersConfig};
 use crate::fatal::die;
@@ -34,6 +36,8 @@ pub(crate) struct Mesh {
     pub(super) changes: watch::Sender<()>,
     pub(super) is_serving: watch::Sender<bool>,
     pub(super) closing: CancellationToken,
+    /// Set under etcd's command line.
+    pub(super) listing: Option<Listing>,
     origin: Instant,
 }
 
@@ -51,6 +55,8 @@ pub(super) struct Shared {
     pub(super) last_id: u64,
     /// The start counter that this run has last stored.
     pub(super) counted: Option<u64>,
+    /// The directory that this run has last written.
+    pub(super) stored: Option<Directory>,
 }
 
 impl Mesh {
@@ -71,17 +77,21 @@ impl Mesh {
             clients: BTreeMap::new(),
             last_id: 0,
             counted: None,
+            stored: None,
         };
+        let port = config.etcd_mode.as_ref().map(|mode| mode.peer_port.clone());
         let mesh = Arc::new(Self {
             node: Arc::clone(node),
             shared: Mutex::new(shared),
             changes: watch::Sender::default(),
             is_serving: watch::Sender::default(),
             closing,
+            listing: port.zip(peers.etcd_dir.clone()).map(|(port, dir)| Listing { port, dir }),
             origin: Instant::now(),
         });
         mesh.spawn(Arc::clone(&mesh).tick());
         mesh.connect();
+        mesh.keep_listing();
         mesh
     }
 

@@ -13,6 +13,7 @@ use super::announcement::{Announcement, Message};
 use super::charter::Charter;
 use super::directory::Registration;
 use super::generation::{Generation, KeeperCondition, successor};
+use super::urls;
 
 /// How long a voter leaves a proposal to each voter before it.
 const TURN: Duration = Duration::from_millis(50);
@@ -59,6 +60,8 @@ pub(crate) struct Participant {
     pub(crate) registration: Option<Registration>,
     /// Set once the node has a cluster.
     pub(crate) charter: Option<Charter>,
+    /// The further URLs at which this run asks to be tried.
+    pub(crate) detours: Vec<String>,
     announced: Announcement,
     /// The open connections, with the last announcement on each.
     links: BTreeMap<LinkId, Option<Announcement>>,
@@ -83,6 +86,7 @@ impl Participant {
             own,
             registration: None,
             charter: None,
+            detours: Vec::new(),
             links: BTreeMap::new(),
             keeper: None,
             routes: BTreeMap::new(),
@@ -171,9 +175,9 @@ impl Participant {
                 peer.moving = Some(moving);
                 self.on_message(link, Message::Chartered(peer, charters));
             }
-            Message::Chartered(mut peer, charters) => {
+            Message::Chartered(mut peer, charters, urls) => {
                 if let Some(directory) = &mut peer.directory {
-                    directory.charters = charters;
+                    (directory.charters, directory.urls) = (charters, urls);
                 }
                 self.on_message(link, Message::Announcement(peer));
             }
@@ -220,6 +224,7 @@ impl Participant {
             others.for_each(|other| directory.merge(other));
             if let Some(registration) = &self.registration {
                 directory.register(self.own.node, registration);
+                urls::set(&mut directory.urls.detours, self.own.node, &self.detours);
                 if let Some(charter) = self.charter {
                     directory.record(self.own.node, charter);
                 }

@@ -1,5 +1,6 @@
 //! The directory on disk, and as the rest of the node reads it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ use tokio::time::sleep;
 use super::charter::{Charter, Charters};
 use super::directory::{Directory, Registration};
 use super::mesh::Mesh;
+use super::urls::UrlRecords;
 use crate::config::PeersConfig;
 
 /// How long a starting node that has heard a quorum waits for the other members, which may know more.
@@ -37,6 +39,11 @@ impl Mesh {
             (participant.own.application, participant.own.directory) = (None, Some(directory));
         });
         self.spawn(Arc::clone(self).publish());
+        if self.listing.is_some() {
+            // The node dials before the task that follows the changes has run.
+            self.publish_urls(&mut BTreeMap::new());
+            self.spawn(Arc::clone(self).log_verdict());
+        }
         // The node's next run must not find a write under way, so this task is awaited and not cancelled.
         self.node.tasks.spawn(Arc::clone(self).store(file));
     }
@@ -90,6 +97,7 @@ impl Mesh {
                 Some(all().filter_map(|(node, it)| Some((node, url(it)?.clone()))).collect())
             };
             topology.profiles.send_replace(all().map(|(node, it)| (node, it.profile.clone())).collect());
+            topology.advertised.send_replace(all().map(|(node, it)| (node, it.address.clone())).collect());
             topology.client_urls.send_replace(urls(|it| it.profile.client_urls.first()));
             topology.console_urls.send_replace(urls(|it| it.console_url.as_ref()));
             changes.changed().await.expect("the mesh holds the sender");
@@ -97,16 +105,17 @@ impl Mesh {
     }
 
     async fn store(self: Arc<Self>, file: PathBuf) {
-        let (mut changes, mut stored) = (self.changes.subscribe(), None);
+        let (mut changes, mut recorded) = (self.changes.subscribe(), Vec::new());
         loop {
             let (is_last, directory) = (self.closing.is_cancelled(), self.directory());
-            if stored.as_ref() != Some(&directory) {
+            if self.shared.lock().stored.as_ref() != Some(&directory) {
+                self.record_urls(&directory, &mut recorded).await;
                 let (path, text) = (file.clone(), encode(&directory));
                 match spawn_blocking(move || write_atomic(&path, &text))
                     .await
                     .unwrap_or_else(|it| Err(it.into()))
                 {
-                    Ok(()) => stored = Some(directory),
+                    Ok(()) => self.shared.lock().stored = Some(directory),
                     // The next change repeats it, and the log reports a failing disk.
                     Err(error) => tracing::debug!("cannot write {}: {error}", file.display()),
                 }
@@ -155,6 +164,7 @@ impl PeerRegistry for Mesh {
 fn encode(directory: &Directory) -> Vec<u8> {
     let mut stored = json!(directory);
     stored["charters"] = json!(directory.charters);
+    stored["urls"] = json!(directory.urls);
     stored.to_string().into_bytes()
 }
 
@@ -163,9 +173,11 @@ fn decode(text: &[u8]) -> serde_json::Result<Directory> {
     struct Rest {
         #[serde(default)]
         charters: Charters,
+        #[serde(default)]
+        urls: UrlRecords,
     }
-    let Rest { charters } = serde_json::from_slice(text)?;
-    Ok(Directory { charters, ..serde_json::from_slice(text)? })
+    let Rest { charters, urls } = serde_json::from_slice(text)?;
+    Ok(Directory { charters, urls, ..serde_json::from_slice(text)? })
 }
 
 /// The stored directory. The peers restore one that is missing or damaged.
@@ -185,6 +197,11 @@ mod tests {
         let mut directory = Directory::new(CLUSTER, configuration(0, &[1]));
         assert_eq!(decode(&serde_json::to_vec(&directory).unwrap()).unwrap(), directory);
         directory.record(NodeId::new(1), Charter::new("token", None, &[]));
+        crate::peers::urls::set(
+            &mut directory.urls.updates,
+            NodeId::new(1),
+            &[vec!["https://a:1".to_owned()]],
+        );
         assert_eq!(decode(&encode(&directory)).unwrap(), directory);
     }
 }

@@ -20,17 +20,25 @@ use super::{Clients, login};
 use crate::files;
 use crate::shared::{MESH_ROLE, NO_MESH, Principal};
 
-/// Accepts connections until `stop` is cancelled.
-pub(crate) fn listen(listener: Listener, clients: Clients, max_connections: usize, stop: CancellationToken) {
-    let tasks = clients.node.tasks.clone();
-    let port = Port { clients, forwarders: Semaphore::new(files::NODES), stop: stop.clone() };
+/// Accepts connections until `stop` is cancelled. Each listener comes with whether it is always without TLS.
+pub(crate) fn listen(
+    listeners: Vec<(Listener, bool)>,
+    clients: &Clients,
+    max_connections: usize,
+    stop: &CancellationToken,
+) {
     // Clients and nodes leave some files for connections without a handshake.
-    let sockets = max_connections + files::NODES + files::of_handshakes();
-    PeerListener::spawn(port, listener, sockets, &tasks, stop);
+    let sockets = (max_connections + files::NODES + files::of_handshakes()) / listeners.len();
+    for (listener, is_plain) in listeners {
+        let forwarders = Semaphore::new(files::NODES);
+        let port = Port { clients: clients.clone(), is_plain, forwarders, stop: stop.clone() };
+        PeerListener::spawn(port, listener, sockets, &clients.node.tasks, stop.clone());
+    }
 }
 
 struct Port {
     clients: Clients,
+    is_plain: bool,
     /// The free slots for nodes that forward requests. Further ones take a client's slot.
     forwarders: Semaphore,
     stop: CancellationToken,
@@ -50,6 +58,10 @@ impl PeerHandler for Port {
 
     fn security(&self) -> &Security {
         &self.clients.node.security
+    }
+
+    fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     fn address_book(&self) -> &AddressBook {

@@ -38,7 +38,9 @@ pub(crate) use scan::{Projection, Scan, Source, TOO_MANY_SNAPSHOTS, fail_unreada
 pub use status::STOPPING;
 pub(crate) use status::{AWAITS_FOUNDERS, NO_MEMBER_LEFT, quorum_lost};
 pub(crate) use timeline::{Milestone, MilestoneKind};
-pub(crate) use topology::{Configurations, Leadership, MESH_ROLE, MemberProfile, MeshLink, NO_MESH};
+pub(crate) use topology::{
+    Configurations, Leadership, MESH_ROLE, MemberProfile, MeshLink, NO_MESH, UrlUpdate,
+};
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -20,6 +20,8 @@ pub(crate) struct NodeSettings {
     pub(crate) min_free_bytes: u64,
     /// Whether the node was started with etcd's command line.
     pub(crate) runs_as_etcd: bool,
+    /// Whether one of its peer URLs is without TLS then.
+    pub(crate) has_plain_peer_url: bool,
     /// The pod of this node, if it runs in a StatefulSet.
     pub(crate) pod: Option<Pod>,
     /// Whether a forwarder counts as a node without a proof. That is so if none can have one, and etcd's clients
@@ -35,6 +37,7 @@ impl NodeSettings {
             data_dir: config.data_dir.clone(),
             min_free_bytes: config.min_free_bytes,
             runs_as_etcd: config.peers.as_ref().is_some_and(|peers| peers.etcd_dir.is_some()),
+            has_plain_peer_url: config.etcd_mode.as_ref().is_some_and(|mode| mode.peer_port.has_plain()),
             pod: config.pod.clone(),
             trusts_forwarders: config.etcd.is_some() && config.common.security.tls() == Mode::Off,
         }

@@ -13,7 +13,7 @@ use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use quorumkv_replica::{Status, is_outdated};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// A connection of the mesh, and its protocol version.
 pub(crate) type MeshLink = (Reader, Writer, u16);
@@ -25,6 +25,7 @@ pub(crate) const MESH_ROLE: Role = Role::Peer { node: NodeId::new(0) };
 pub(crate) const NO_MESH: &str = "it uses an outside ZooKeeper";
 
 use super::unstarted::is_unstarted;
+use crate::url::Url;
 
 /// A node's view of its cluster.
 #[derive(Debug)]
@@ -44,8 +45,24 @@ pub(crate) struct Topology {
     pub(crate) console_urls: watch::Sender<Option<BTreeMap<NodeId, String>>>,
     /// What members with their own keepers say of themselves, including those that are down.
     pub(crate) profiles: watch::Sender<BTreeMap<NodeId, MemberProfile>>,
+    /// The addresses with which those members have started.
+    pub(crate) advertised: watch::Sender<BTreeMap<NodeId, String>>,
+    /// The peer URLs of the started members, under etcd's command line.
+    pub(crate) peer_urls: watch::Sender<BTreeMap<NodeId, Vec<Url>>>,
+    /// Takes changes of those URLs, under etcd's command line.
+    pub(crate) url_updates: OnceLock<mpsc::Sender<UrlUpdate>>,
     /// Takes the connections in the [`MESH_ROLE`], if this node has its own keeper.
     pub(crate) mesh: OnceLock<mpsc::Sender<MeshLink>>,
+}
+
+/// New peer URLs of a member.
+#[derive(Debug)]
+pub(crate) struct UrlUpdate {
+    pub(crate) node: NodeId,
+    /// The first of these with the member's address counts.
+    pub(crate) lists: Vec<Vec<String>>,
+    /// Completes when the connected members have them.
+    pub(crate) done: oneshot::Sender<()>,
 }
 
 /// How a member appears in etcd's list of members.
@@ -117,6 +134,9 @@ impl Topology {
             client_urls: watch::Sender::new(None),
             console_urls: watch::Sender::new(None),
             profiles: watch::Sender::default(),
+            advertised: watch::Sender::default(),
+            peer_urls: watch::Sender::default(),
+            url_updates: OnceLock::new(),
             mesh: OnceLock::new(),
         }
     }
@@ -166,6 +186,11 @@ impl Topology {
     /// The address of a member.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
         self.address_book.address_of(node)
+    }
+
+    /// The address by which the election knows a member. After an update, that is the old one until its restart.
+    pub(crate) fn candidate_address(&self, node: NodeId) -> Option<String> {
+        self.advertised.borrow().get(&node).cloned().or_else(|| self.address_of(node))
     }
 
     /// The number of voters that are a quorum.

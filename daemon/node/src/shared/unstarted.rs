@@ -9,6 +9,8 @@ use kvd_election::HostPort;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, MAX_ADDRESS_LENGTH, Member};
 
+use crate::url::{Url, texts};
+
 /// A learner that replaces this id is promoted when it has caught up, and no voter leaves. Release 0.3.0 has
 /// entered etcd's other voters like that, whose ids have no [`Intent`].
 pub(crate) const NOBODY: NodeId = NodeId::new(0);
@@ -19,9 +21,9 @@ const CLAIM: &str = "claim://";
 /// The bits of an id that show its [`Intent`]. The others are random.
 const INTENT_BITS: u32 = 24;
 
-/// The peer URLs of a member: at least one, each `http://HOST:PORT` or `https://HOST:PORT`.
+/// The peer URLs of a member: at least one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct PeerUrls(Vec<(String, HostPort)>);
+pub(crate) struct PeerUrls(Vec<Url>);
 
 /// The role in which etcd's API has added a member.
 ///
@@ -110,7 +112,7 @@ fn destination(known: &Member, wanted: &str) -> String {
     match (known.address.split_once("://"), PeerUrls::parse(wanted)) {
         (Some((scheme, _)), None) => format!("{scheme}://{wanted}"),
         (None, Some(urls)) if urls.contains(&known.address) => known.address.clone(),
-        (None, Some(urls)) => urls.0[0].1.to_string(),
+        (None, Some(urls)) => urls.0[0].address.to_string(),
         (Some(_), Some(_)) | (None, None) => wanted.to_owned(),
     }
 }
@@ -121,23 +123,20 @@ impl PeerUrls {
         if text.len() > MAX_ADDRESS_LENGTH {
             return None;
         }
-        let parse = |url: &str| {
-            let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
-            Some((url.to_owned(), address.parse::<HostPort>().ok()?))
-        };
-        let mut urls: Vec<_> = text.split(',').map(str::trim).map(parse).collect::<Option<_>>()?;
-        urls.sort_by(|one, other| one.0.cmp(&other.0));
-        Some(Self(urls))
+        let mut urls: Vec<Url> = text.split(',').map(|url| url.parse().ok()).collect::<Option<_>>()?;
+        urls.sort_by_cached_key(Url::to_string);
+        // Another spelling, such as `unix:/path`, may grow.
+        Some(Self(urls)).filter(|urls| urls.to_string().len() <= MAX_ADDRESS_LENGTH)
     }
 
     /// The URLs as they were written.
     pub(crate) fn urls(&self) -> Vec<String> {
-        self.0.iter().map(|(url, _)| url.clone()).collect()
+        texts(&self.0)
     }
 
     /// The `host:port` of each URL, as a node advertises it.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|(_, address)| address.to_string())
+        self.0.iter().map(|url| url.address.to_string())
     }
 
     /// Whether a URL has this `host:port`.

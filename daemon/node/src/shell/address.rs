@@ -46,7 +46,7 @@ pub(super) async fn check(
     for address in addresses {
         refuse_duplicate_at(node, cluster, address).await?;
     }
-    match configured.filter(|configured| **configured != node.address) {
+    match configured.filter(|configured| **configured != node.address && !node.settings.runs_as_etcd) {
         Some(known) if is_address_taken(node, cluster).await => {
             Err(RunError::Moved { known: known.clone(), now: node.address.clone() })
         }
@@ -60,6 +60,10 @@ pub(super) async fn check(
 
 /// Keeps this node's address and those of the other members up to date while the node runs.
 pub(super) async fn keep(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
+    if node.settings.runs_as_etcd {
+        // As in etcd, only `member update` changes the list of members.
+        return find_others(&node, cluster, &coordinator).await;
+    }
     tokio::join!(find_others(&node, cluster, &coordinator), update_address(&node, cluster));
 }
 

@@ -47,18 +47,10 @@ impl Conversion {
         let Some(etcd_dir) = peers.etcd_dir else { return Ok(None) };
         let (kvd_dir, address, is_forced) =
             (config.data_dir.clone(), config.advertise.to_string(), peers.force_new_cluster);
-        let records_urls = config.etcd_mode.as_ref().is_some_and(|mode| mode.records_urls);
         let prepared = blocking(move || {
             let prepared = etcd_dir::prepare(&etcd_dir, peers.etcd_wal_dir.as_deref(), &kvd_dir, again)?;
             if prepared.is_none() && is_forced {
                 kvd_etcd_move::force_new_cluster(&kvd_dir, &address)?;
-            }
-            // Only now, so that a refused start changes nothing.
-            if records_urls && let Err(error) = peer_urls::record(&etcd_dir, &peers.peer_urls) {
-                let dir = etcd_dir.display();
-                tracing::warn!(
-                    "keep --initial-advertise-peer-urls, which cannot be recorded in {dir}: {error}"
-                );
             }
             Ok(prepared)
         });
@@ -76,6 +68,11 @@ impl Conversion {
             Ok(Some(Arc::new(Self { prepared, configuration, origin })))
         })
         .await
+    }
+
+    /// Gives the settings the peer URLs of etcd's list of members.
+    pub(super) fn adopt_urls(&self, config: &mut Config) {
+        peer_urls::adopt(config, self.prepared.member, &self.prepared.members);
     }
 
     /// Waits for a majority of etcd's voters, or for the cluster that they have founded.

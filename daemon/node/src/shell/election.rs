@@ -189,7 +189,7 @@ impl Election {
         let incumbent = self
             .incumbent(status, heard, now)
             .filter(|&leader| leader != self.node.id)
-            .and_then(|leader| self.node.topology.address_of(leader));
+            .and_then(|leader| self.node.topology.candidate_address(leader));
         self.coordinator.set_enrolment(match incumbent {
             _ if status.membership != Membership::Voter || self.declines(status) => EnrolPolicy::NEVER,
             Some(incumbent) => EnrolPolicy::Wait { incumbent, at_most: self.grace },
@@ -319,7 +319,7 @@ impl Election {
 
     /// A majority no longer hears `leader`. If this node is the next in line, it deletes the leader's znode.
     fn depose(&mut self, leader: NodeId) {
-        let Some(address) = self.node.topology.address_of(leader) else { return };
+        let Some(address) = self.node.topology.candidate_address(leader) else { return };
         if !self.is_lowest && self.node.health.has_zookeeper() && !std::mem::replace(&mut self.deposing, true)
         {
             self.errands.push(Errand::Depose(address));

@@ -23,6 +23,14 @@ pub enum RunError {
     /// A port cannot be listened on.
     #[error(transparent)]
     Listen(#[from] ListenError),
+    /// A Unix socket cannot be listened on.
+    #[error("cannot listen on the Unix socket {path}: {source}")]
+    Socket {
+        /// Its path.
+        path: String,
+        /// The system's error.
+        source: io::Error,
+    },
     /// The state cannot be opened.
     #[error("the state cannot be opened: {0}")]
     State(#[from] ConversionError),
@@ -51,7 +59,7 @@ pub enum RunError {
     RemovedFromEtcd(NodeId),
     /// A member of etcd has peer URLs that no node can have.
     #[error(
-        "etcd's data has a member at {0:?}: start etcd, and give the member an http or https URL with `etcdctl member update`"
+        "etcd's data has a member at {0:?}: start etcd, and give the member a valid URL with `etcdctl member update`"
     )]
     EtcdPeerUrls(String),
     /// The node advertises the address of another node.
@@ -101,6 +109,7 @@ impl RunError {
             | Self::System(_)
             | Self::Form(_)
             | Self::Conversion(_)
+            | Self::Socket { .. }
             | Self::RemovedFromEtcd(_)
             | Self::EtcdPeerUrls(_)
             | Self::Moved { .. } => 1,

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use kvd_data_dir::{DataDir, DataDirError, Membership};
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId, NodeId};
-use quorumkv_secure::Mode;
 use tokio::time::sleep;
 
 use crate::config::{Founding, PeersConfig};
@@ -42,9 +41,10 @@ pub(super) async fn form(
         }
         Decision::Found { present, absent } => {
             tracing::info!(nodes = present.len(), ?absent, "founding a new cluster");
-            let scheme = if node.security.tls() == Mode::Require { "https" } else { "http" };
-            let unstarted =
-                |at| Member { node: NodeId::new(rand::random()), address: format!("{scheme}://{at}") };
+            let unstarted = |at: &String| Member {
+                node: NodeId::new(rand::random()),
+                address: mesh.unstarted_address(at),
+            };
             let present = present.into_iter().map(|it| Member { node: it.node, address: it.address });
             let voters = present.chain(absent.iter().map(unstarted)).collect();
             Directory::new(ClusterId::new(rand::random()), Configuration::first(voters))

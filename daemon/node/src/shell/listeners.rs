@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use quorumkv_server::listener::{ListenError, Listener};
 
-use crate::config::{Config, ConsolePort, Endpoint};
+use super::error::RunError;
+use crate::config::{Config, ConsolePort, Endpoint, Socket};
 
 pub(super) struct Listeners {
-    /// For clients and other nodes.
-    pub(super) native: Listener,
+    /// For clients and other nodes, each with whether it is for plain peer URLs of etcd. That one comes first.
+    pub(super) native: Vec<(Listener, bool)>,
     /// For health and metrics.
     pub(super) admin: Option<Listener>,
     /// For etcd's clients.
@@ -19,24 +20,35 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    pub(super) fn bind(config: &Config) -> Result<Self, ListenError> {
-        let bind = |address: SocketAddr| match config.etcd_mode {
-            Some(_) => bind_as_go(address),
-            None => Listener::bind(address.ip(), address.port()),
+    pub(super) fn bind(config: &Config) -> Result<Self, RunError> {
+        let bind = |socket: &Socket| -> Result<Listener, RunError> {
+            match socket {
+                Socket::Unix(path) => Listener::bind_unix(path)
+                    .map_err(|source| RunError::Socket { path: socket.to_string(), source }),
+                Socket::Tcp(address) if config.etcd_mode.is_some() => Ok(bind_as_go(*address)?),
+                Socket::Tcp(address) => Ok(Listener::bind(address.ip(), address.port())?),
+            }
         };
-        let mut native = bind(SocketAddr::new(config.common.host, config.common.port))?;
-        for &further in config.etcd_mode.iter().flat_map(|mode| &mode.peer_addresses).skip(1) {
-            native = native.merged(bind(further)?);
+        let mut native = Vec::new();
+        if let Some(mode) = &config.etcd_mode {
+            for is_plain in [true, false] {
+                let sockets = mode.peer_port.sockets.iter().filter(|(_, is_tls)| *is_tls != is_plain);
+                let bound = sockets.map(|(socket, _)| bind(socket)).collect::<Result<Vec<_>, _>>()?;
+                native
+                    .extend(bound.into_iter().reduce(Listener::merged).map(|listener| (listener, is_plain)));
+            }
+        } else {
+            native.push((Listener::bind(config.common.host, config.common.port)?, false));
         }
         let etcd =
-            config.etcd_endpoints().into_iter().map(|endpoint| Ok((bind(endpoint.address)?, endpoint)));
+            config.etcd_endpoints().into_iter().map(|endpoint| Ok((bind(&endpoint.address)?, endpoint)));
         Ok(Self {
             native,
             admin: config
                 .admin_port
                 .map(|port| Listener::bind(config.common.admin_host, port))
                 .transpose()?,
-            etcd: etcd.collect::<Result<_, _>>()?,
+            etcd: etcd.collect::<Result<_, RunError>>()?,
             // It comes last, so that its default never takes one of the node's other ports.
             console: bind_console(config)?,
         })

@@ -128,8 +128,9 @@ async fn run_once(
     if let Some(membership) = identity.membership.as_ref().filter(|_| data_dir.is_removed()) {
         return Err(RunError::Removed { cluster: membership.cluster, address: config.advertise.to_string() });
     }
-    if identity.membership.is_some() {
-        refuse_duplicate(&config.dialer(), identity.node, &config.advertise.to_string()).await?;
+    if let Some(membership) = &identity.membership {
+        refuse_duplicate(&config.dialer(), identity.node, membership.cluster, &config.advertise.to_string())
+            .await?;
     }
     let listeners = Listeners::bind(&config)?;
     let (routes, metrics) = (Arc::<Routes>::default(), Arc::new(Metrics::new()));
@@ -183,10 +184,16 @@ async fn run_once(
 }
 
 /// Fails if a process at `address` has the identity `node`, which is that of this directory.
-pub(super) async fn refuse_duplicate(dialer: &Dialer, node: NodeId, address: &str) -> Result<(), RunError> {
+async fn refuse_duplicate(
+    dialer: &Dialer,
+    node: NodeId,
+    cluster: ClusterId,
+    address: &str,
+) -> Result<(), RunError> {
     let hello = Hello::new(None, Role::Client { name: "kvd, about to start".to_owned() });
     match timeout(DUPLICATE_CHECK_TIMEOUT, dialer.connect(address, &hello, CLIENT_FRAME_LIMIT)).await {
-        Ok(Ok((_, _, welcome))) if welcome.node == node => {
+        // Sole members of etcd with its default URLs all have one id.
+        Ok(Ok((_, _, welcome))) if welcome.node == node && welcome.cluster.is_none_or(|it| it == cluster) => {
             Err(RunError::Duplicate { node, address: address.to_owned() })
         }
         // Another process or nobody may be there. That will be clear when this node listens.

@@ -8,9 +8,9 @@ use quorumkv_secure::Mode;
 
 use super::error::{CommandError, invalid};
 use super::given::Given;
-use super::tokens;
-use super::urls::Url;
+use super::{tokens, urls};
 use crate::config::Endpoint;
+use crate::url::Url;
 
 /// etcd's defaults and bounds.
 const PROGRESS_INTERVAL: Duration = Duration::from_mins(10);
@@ -22,14 +22,15 @@ pub(super) fn endpoints(given: &Given) -> Result<Vec<Endpoint>, CommandError> {
     let has_http = given.list("listen-client-http-urls").is_empty();
     let mut all: Vec<Endpoint> = Vec::new();
     for (flag, default, rules) in [
-        ("listen-client-urls", Some(Url::localhost(false, 2379)), PortRules { has_http, ..rules.clone() }),
+        ("listen-client-urls", Some(urls::localhost(false, 2379)), PortRules { has_http, ..rules.clone() }),
         ("listen-client-http-urls", None, PortRules { has_grpc: false, ..rules }),
         ("listen-metrics-urls", None, PortRules::default()),
     ] {
         let (rules, earlier) = (Arc::new(rules), all.len());
-        for url in Url::list(given, flag, default.as_slice())? {
-            let (address, tls) = (url.socket(flag)?, if url.is_tls { Mode::Require } else { Mode::Off });
-            match all.iter().position(|other| other.address == address) {
+        for url in urls::list(given, flag, default.as_slice())? {
+            let (address, tls) =
+                (urls::socket(flag, &url)?, if url.is_tls { Mode::Require } else { Mode::Off });
+            match all.iter().position(|other| other.address.collides_with(&address)) {
                 Some(at) if at < earlier => {
                     return Err(invalid(flag, format!("{address} is a client URL already")));
                 }
@@ -43,6 +44,15 @@ pub(super) fn endpoints(given: &Given) -> Result<Vec<Endpoint>, CommandError> {
         }
     }
     Ok(all)
+}
+
+/// The URLs that the list of members shows for clients.
+pub(super) fn advertised(given: &Given, first: &Endpoint) -> Result<Vec<Url>, CommandError> {
+    let default = match first.address.tcp().filter(|address| address.port() > 0) {
+        Some(address) => vec![urls::localhost(first.tls == Mode::Require, address.port())],
+        None => urls::list(given, "listen-client-urls", &[])?,
+    };
+    urls::list(given, "advertise-client-urls", &default)
 }
 
 fn rules(given: &Given) -> Result<PortRules, CommandError> {

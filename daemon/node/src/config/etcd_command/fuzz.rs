@@ -12,7 +12,7 @@ use super::{Given, Machine, Variables, file, translate};
 const USED_MACHINE: Machine = Machine {
     exists: |_| true,
     resolve: |_| vec![Ipv4Addr::LOCALHOST.into()],
-    recall: |_, _| Some(vec!["http://earlier:2380".to_owned()]),
+    recall: |_| vec!["http://earlier:2380".parse().expect("a URL")],
 };
 
 const JOINING: &str = "--name=b --initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2 \

@@ -7,7 +7,7 @@
 //! | `syntax`, `urls`, `given`, `yaml`, `file` | reading values, arguments, variables and the file |
 //! | `member`, `clients`, `tls`, `tokens`, `tuning` | what the flags mean here |
 //! | `root` | the variables that ask for logins |
-//! | `peer_urls` | the member's URLs when no flag names them |
+//! | `peer_urls` | the member's URLs once it has data |
 
 mod clients;
 mod error;
@@ -28,7 +28,7 @@ mod tuning;
 mod urls;
 mod yaml;
 
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use quorumkv_secure::{FileError, Mode, PortPolicy, Security, Settings, read_text};
@@ -40,8 +40,7 @@ use self::member::{Machine, Member, OWN_DIR};
 pub(crate) use self::root::ALLOW_OPEN;
 use self::table::{Class, GROUPS};
 use self::tls::Side;
-use self::urls::Url;
-use super::{Config, Endpoint, EtcdMode, etcd, peers};
+use super::{Config, Endpoint, EtcdMode, Socket, etcd, peers};
 
 /// The summary of the command.
 pub(crate) const ABOUT: &str =
@@ -135,9 +134,8 @@ fn check_replaced(flags: &Given, variables: &Variables, file: &Given) -> Result<
 
 fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<Launch, CommandError> {
     let endpoints = clients::endpoints(given)?;
-    let first = Url::localhost(endpoints[0].tls == Mode::Require, endpoints[0].address.port());
-    let client_urls = Url::list(given, "advertise-client-urls", &[first])?;
-    let member = Member::new(given, machine, &client_urls)?;
+    let client_urls = clients::advertised(given, &endpoints[0])?;
+    let mut member = Member::new(given, machine, &client_urls)?;
     let mut warnings = classify(given, member.has_data)?;
     warnings.extend(plain_ports(given, &member, &endpoints)?);
     let binds_source =
@@ -148,12 +146,17 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
         warnings.push(format!("no --data-dir is given: using {}", member.dir.display()));
     }
     tls::ciphers(given)?;
-    let is_shared = endpoints.iter().any(|endpoint| member.listen.contains(&endpoint.address));
+    let is_shared = member
+        .port
+        .sockets
+        .iter()
+        .any(|(socket, _)| endpoints.iter().any(|it| it.address.collides_with(socket)));
     ensure(!is_shared, "listen-peer-urls", "it needs a port that no client or metrics URL has")?;
     let self_signed_years = given.number("self-signed-cert-validity", u16::MAX).unwrap_or(1).max(1);
     let advertised = client_urls.iter().chain([&member.url]).map(|url| url.address.host().to_owned());
-    let hosts =
-        advertised.chain(endpoints.iter().map(|endpoint| endpoint.address.ip().to_string())).collect();
+    let hosts = advertised
+        .chain(endpoints.iter().filter_map(|it| Some(it.address.tcp()?.ip().to_string())))
+        .collect();
 
     let mut flags = tuning::flags(given, variables)?;
     let root_password = root::password(variables)?;
@@ -162,29 +165,20 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
         let problem = "the console would evade the restrictions of the client port".to_owned();
         return Err(CommandError::Variable { variable: "KVD_CONSOLE_PORT".to_owned(), problem });
     }
-    flags.common.host = Some(member.listen[0].ip().to_string());
-    flags.common.port = Some(member.listen[0].port());
+    // The listeners come from `EtcdMode`, which also has what kvd's flags cannot express.
+    flags.common.host = member.port.sockets[0].0.tcp().map(|address| address.ip().to_string());
+    (flags.common.port, flags.etcd_listen) = (Some(2380), Some("2379".to_owned().into()));
     flags.advertise = Some(member.url.address.to_string());
     flags.data_dir = Some(member.dir.join(OWN_DIR));
     flags.cluster_size = Some(member.peers.addresses.len());
-    flags.etcd_listen = Some(endpoints[0].address.to_string().into());
-    flags.etcd_advertise = Some(client_urls[0].to_string());
     let mut config = Config::from_flags(flags)?;
-    if let Some((etcd, most)) = config.etcd.as_mut().zip(given.number("max-learners", 0)) {
-        etcd.max_learners = most;
-    }
-
     if let Some(etcd) = &mut config.etcd {
+        etcd.advertise = client_urls[0].to_string();
+        etcd.max_learners = given.number("max-learners", 0).unwrap_or(etcd.max_learners);
         etcd.settings = tuning::settings(given);
     }
 
-    let base = config.common.security.settings().clone();
-    if member.url.is_tls {
-        config.common.security = Side::Peer.security(given, &member.dir, base)?;
-    } else if !is_open {
-        config.common.security =
-            Security::with_policy(base, PortPolicy { is_for_nodes: true, ..PortPolicy::default() });
-    }
+    warnings.extend(secure_peers(given, &mut member, &mut config.common.security, is_open)?);
     let has_tls = endpoints.iter().any(|endpoint| endpoint.tls != Mode::Off);
     let security = has_tls.then(|| Side::Client.security(given, &member.dir, Settings::default()));
     config.etcd_mode = Some(EtcdMode {
@@ -192,8 +186,7 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
         has_certificate_logins: given.is_on("client-cert-auth"),
         root_password,
         endpoints,
-        peer_addresses: member.listen,
-        records_urls: !member.is_url_guessed,
+        peer_port: member.port,
         compaction: tuning::compaction(given)?,
     });
     config.peers = Some(member.peers);
@@ -202,14 +195,45 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
     Ok(Launch { config, log_outputs, warnings, hosts, self_signed_years })
 }
 
+/// Sets the security of the peer port, and that with which the member dials. Returns a warning if it cannot dial `https`.
+fn secure_peers(
+    given: &Given,
+    member: &mut Member,
+    security: &mut Security,
+    is_open: bool,
+) -> Result<Option<String>, CommandError> {
+    let base = security.settings().clone();
+    if member.port.has_tls() {
+        *security = Side::Peer.security(given, &member.dir, base)?;
+        member.port.dialing = security.clone();
+        return Ok(None);
+    }
+    let policy = PortPolicy { is_for_nodes: true, ..PortPolicy::default() };
+    if !is_open {
+        *security = Security::with_policy(base, policy);
+    }
+    let (dialing, warning) = match Side::dialing(given, &member.dir) {
+        Ok(dialing) => (dialing, None),
+        // Without any authority, every attempt at TLS fails.
+        Err(error) => (
+            Security::new(Settings { tls: Mode::Require, ..Settings::default() }),
+            Some(format!("this member cannot connect to https peers: {error}")),
+        ),
+    };
+    member.port.dialing = dialing;
+    Ok(warning)
+}
+
 /// Whether the peer port may serve kvd's own clients. Its addresses must have a plain client URL too, and be on
 /// loopback: beyond that, a firewall may treat the two ports differently.
 fn is_open(member: &Member, endpoints: &[Endpoint]) -> bool {
-    let has_plain_url = |peer: &SocketAddr| {
-        let mut plain = endpoints.iter().filter(|it| !it.is_for_probes && it.tls != Mode::Require);
-        plain.any(|it| it.address.ip() == peer.ip() || it.address.ip().is_unspecified())
+    let has_plain_url = |peer: IpAddr| {
+        let plain = endpoints.iter().filter(|it| !it.is_for_probes && it.tls != Mode::Require);
+        plain.filter_map(|it| it.address.tcp()).any(|it| it.ip() == peer || it.ip().is_unspecified())
     };
-    !member.url.is_tls && member.listen.iter().all(|peer| peer.ip().is_loopback() && has_plain_url(peer))
+    member.port.sockets.iter().all(|(socket, is_tls)| {
+        !is_tls && socket.tcp().is_some_and(|peer| peer.ip().is_loopback() && has_plain_url(peer.ip()))
+    })
 }
 
 /// Refuses what kvd cannot do, and names what has no effect.
@@ -237,18 +261,24 @@ fn classify(given: &Given, has_data: bool) -> Result<Vec<String>, CommandError> 
 /// As in etcd, the rules for certificates apply only to `https`. One that would apply nowhere is refused.
 fn plain_ports(given: &Given, member: &Member, endpoints: &[Endpoint]) -> Result<Vec<String>, CommandError> {
     let clients = || endpoints.iter().filter(|it| !it.is_for_probes);
-    for (side, has_tls) in
-        [(Side::Client, clients().any(|it| it.tls != Mode::Off)), (Side::Peer, member.url.is_tls)]
-    {
+    // On the way to https or back, a member has the flags for it while it listens on http.
+    let is_changing = Side::Peer.has_identity(given)
+        && (member.has_data || member.port.first_members.iter().flatten().any(|url| url.is_tls));
+    for (side, has_tls) in [
+        (Side::Client, clients().any(|it| it.tls != Mode::Off)),
+        (Side::Peer, member.port.has_tls() || is_changing),
+    ] {
         if let Some(flag) = side.demands(given).next().filter(|_| !has_tls) {
             let urls = format!("--listen-{}-urls", side.name());
             return Err(invalid(&flag, format!("it keeps nobody out: use https in {urls}, or leave it out")));
         }
     }
-    let of_clients = clients().filter(|it| it.tls != Mode::Require).map(|it| (Side::Client, it.address));
-    let of_peers = member.listen.iter().filter(|_| !member.url.is_tls).map(|address| (Side::Peer, *address));
-    let warning = |(side, address): (Side, SocketAddr)| {
-        format!("http://{address} admits any {} without a certificate: use https", side.name())
+    let of_clients = clients().filter(|it| it.tls != Mode::Require).map(|it| (Side::Client, &it.address));
+    let of_peers =
+        member.port.sockets.iter().filter(|(_, is_tls)| !is_tls).map(|(socket, _)| (Side::Peer, socket));
+    let warning = |(side, address): (Side, &Socket)| {
+        let scheme = if address.tcp().is_some() { "http" } else { "unix" };
+        format!("{scheme}://{address} admits any {} without a certificate: use {scheme}s", side.name())
     };
     Ok(of_peers.chain(of_clients).filter(|(side, _)| side.requires_certificate(given)).map(warning).collect())
 }

@@ -64,7 +64,8 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: Honoured,
-        note: "All have one scheme. Members connect to the first in sorted order",
+        note: "The advertised URLs count at the first start. Without them, \
+               the member's entry of --initial-cluster does, or else its listen URL",
         flags: &[("listen-peer-urls", Text), ("initial-advertise-peer-urls", Text)],
     },
     Group {

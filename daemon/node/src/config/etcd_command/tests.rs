@@ -5,7 +5,7 @@ use super::*;
 use crate::config::{ConsolePort, Founding};
 
 pub(super) const EMPTY_MACHINE: Machine =
-    Machine { exists: |_| false, resolve: |_| Vec::new(), recall: |_, _| None };
+    Machine { exists: |_| false, resolve: |_| Vec::new(), recall: |_| Vec::new() };
 
 pub(super) const KUBEADM: &str = "--name=cp1 --data-dir=d --advertise-client-urls=https://192.0.2.1:2379 \
     --listen-client-urls=https://127.0.0.1:2379,https://192.0.2.1:2379 --listen-peer-urls=https://192.0.2.1:2380 \
@@ -103,9 +103,9 @@ fn a_wrong_setting_is_explained_and_has_the_status_of_etcd() {
         ("--initial-advertise-peer-urls=https://192.0.2.2:2380", 1, "differs from"),
         ("--initial-cluster=a=https://h:1,b=https://h:1", 1, "twice"),
         ("--initial-cluster-state=existing", 1, "the other members"),
-        ("--listen-peer-urls=http://192.0.2.1:2380", 1, "all https"),
+        ("--listen-peer-urls=http://192.0.2.1:2380", 1, "lacks the scheme"),
         ("--listen-client-urls=http://name:1", 1, "IP address"),
-        ("--listen-client-urls=unix://socket:0", 1, "Unix sockets"),
+        ("--listen-client-urls=unix://", 1, "names no socket"),
         ("--election-timeout=499", 1, "5 times"),
         ("--key-file=", 1, "together with"),
         ("--cert-file= --key-file=", 1, "--auto-tls"),
@@ -131,11 +131,42 @@ fn a_member_with_data_starts_with_an_outdated_list_but_founds_nothing() {
 #[test]
 fn a_member_keeps_its_address_when_the_first_flags_are_removed() {
     let dir = tempfile::tempdir().unwrap();
-    peer_urls::record(dir.path(), &["http://kv1:2380".to_owned()]).unwrap();
+    peer_urls::record(dir.path(), &["http://kv1:2380".parse().unwrap()]);
     std::fs::create_dir(dir.path().join(OWN_DIR)).unwrap();
     let line = "--listen-peer-urls=https://0.0.0.0:2380 --peer-auto-tls";
     let launch = with_variables(line, &[("ETCD_DATA_DIR", dir.path().to_str().unwrap())]).unwrap();
     assert_eq!(launch.config.peers.unwrap().peer_urls, ["https://kv1:2380"]);
+}
+
+#[test]
+fn the_list_of_members_outranks_the_flags_unless_a_cluster_is_forced() {
+    let recall = |_: &Path| vec!["https://b:1".parse().unwrap(), "https://a:1".parse().unwrap()];
+    let machine = Machine { exists: |path| path.ends_with("kvd"), recall, ..EMPTY_MACHINE };
+    for (more, address) in [("", "b:1"), ("--force-new-cluster", "192.0.2.1:2380")] {
+        let config = on(machine, &format!("{KUBEADM} {more}")).unwrap().config;
+        assert_eq!(config.advertise.to_string(), address);
+        let warning = config.etcd_mode.unwrap().peer_port.mismatch(&recall(Path::new(""))).unwrap();
+        assert!(warning.contains("https://192.0.2.1:2380 counts only at the first start"), "{warning}");
+    }
+}
+
+#[test]
+fn a_member_on_its_way_to_https_has_certificates_beside_a_plain_url() {
+    let machine = Machine { exists: |path| path.ends_with("kvd"), ..EMPTY_MACHINE };
+    let Launch { config, warnings, .. } =
+        on(machine, &KUBEADM.replace("https://192.0.2.1:2380", "http://192.0.2.1:2380")).unwrap();
+    assert!(warnings[1].starts_with("http://192.0.2.1:2380 admits any peer"), "{warnings:?}");
+    assert_eq!(config.common.security.tls(), Mode::Off);
+    assert_eq!(config.etcd_mode.unwrap().peer_port.dialing.settings().cert, Some("p.crt".into()));
+}
+
+#[test]
+fn listen_urls_may_be_unix_sockets_or_have_any_port() {
+    let config = config(
+        "--listen-client-urls=http://127.0.0.1:0,unix:///run/Etcd --listen-peer-urls=http://127.0.0.1:0",
+    );
+    let bound: Vec<_> = config.etcd_endpoints().iter().map(|it| it.address.to_string()).collect();
+    assert_eq!(bound, ["127.0.0.1:0", "/run/Etcd"]);
 }
 
 #[test]
@@ -192,6 +223,9 @@ fn a_file_means_what_it_means_to_etcd() {
             "peer-key-file",
             None,
         ),
+        ("name: a\nNAME: b\n", "name", Some("a")),
+        ("NAME: b\nname:\n", "name", Some("b")),
+        ("name: !tag a\nx: !tag {y: 1}", "name", Some("a")),
         ("<<: [{name: a}, {name: b}]", "name", Some("a")),
         ("name: a\n<<: {name: b}", "name", Some("b")),
     ] {

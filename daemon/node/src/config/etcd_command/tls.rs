@@ -111,6 +111,22 @@ impl Side {
         Ok(Security::with_policy(settings, policy))
     }
 
+    /// The security with which a member dials `https` while it listens only on `http`. As in etcd, one without a
+    /// certificate presents none, and trusts its authority or else those of the machine.
+    pub(super) fn dialing(given: &Given, dir: &Path) -> Result<Security, CommandError> {
+        if Self::Peer.has_identity(given) {
+            return Self::Peer.security(given, dir, Settings::default());
+        }
+        let settings =
+            Settings { tls: Mode::Require, ca: given.path("peer-trusted-ca-file"), ..Settings::default() };
+        let policy = PortPolicy { is_for_nodes: true, ciphers: ciphers(given)?, ..PortPolicy::default() };
+        Ok(Security::with_policy(settings, policy))
+    }
+
+    pub(super) fn has_identity(self, given: &Given) -> bool {
+        given.text(&self.flag("cert-file")).is_some() || given.is_on(&self.flag("auto-tls"))
+    }
+
     fn pair(self, given: &Given, cert: &str, key: &str) -> Result<Option<(PathBuf, PathBuf)>, CommandError> {
         let (cert, key) = (self.flag(cert), self.flag(key));
         let is_pair = given.text(&cert).is_some() == given.text(&key).is_some();

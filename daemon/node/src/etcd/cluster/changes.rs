@@ -9,12 +9,14 @@ use quorumkv_protocol::membership::{
     Change, Configuration, MAX_ADDRESS_LENGTH, MAX_MEMBERS, Member, Refusal,
 };
 use quorumkv_protocol::{Certainty, NodeId, Response};
+use tokio::sync::oneshot;
 use tokio::time::{timeout, timeout_at};
 
 use super::{NodeCluster, is_listed_as_learner};
 use crate::etcd::leader_client::Retries;
-use crate::shared::unstarted::{Intent, PeerUrls, overlap};
-use crate::shared::{Event, LeaderOperation, Leadership, change_request};
+use crate::shared::unstarted::{Intent, PeerUrls, is_claimable, overlap};
+use crate::shared::{Event, LeaderOperation, Leadership, UrlUpdate, change_request};
+use crate::url::texts;
 
 /// How often a successor is nominated. It may not have caught up or enrolled at first.
 const NOMINATION_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,6 +41,14 @@ impl NodeCluster {
         }
         self.check(&change)?;
         let (node, topology) = (&self.node, &self.node.topology);
+        let update = self.url_update(&change);
+        if let Some((urls, before)) = &update
+            && let Some(member) = topology.configurations().latest.member(id)
+            && !urls.contains(&member.address)
+        {
+            // The members must know the scheme of the new address before they dial it.
+            self.update_urls(id, vec![urls.urls(), before.clone()]).await;
+        }
         // A node that has learned of its removal no longer listens to the leader.
         let has_left = async {
             node.stopping.cancelled().await;
@@ -53,7 +63,33 @@ impl NodeCluster {
         if change != Change::Remove(node.id) {
             let _ = self.store.quorum().catch_up(deadline).await;
         }
+        if let Some((urls, _)) = update {
+            self.update_urls(id, vec![urls.urls()]).await;
+        }
         Ok(id.get())
+    }
+
+    /// The new and the present URLs, if this is the update of a started member under etcd's command line.
+    fn url_update(&self, change: &Change) -> Option<(PeerUrls, Vec<String>)> {
+        let Change::Replace { old, new } = change else { return None };
+        Some((PeerUrls::parse(&new.address)?, texts(self.node.topology.peer_urls.borrow().get(old)?)))
+    }
+
+    async fn update_urls(&self, node: NodeId, lists: Vec<Vec<String>>) {
+        let (done, spread) = oneshot::channel();
+        if let Some(updates) = self.node.topology.url_updates.get()
+            && updates.send(UrlUpdate { node, lists, done }).await.is_ok()
+        {
+            // It fails only if the node stops.
+            let _ = spread.await;
+        }
+    }
+
+    /// Whether another member is listed at one of these URLs. The log knows only one address of each.
+    fn has_url_of_another(&self, member: &Member) -> bool {
+        let listed = self.node.topology.peer_urls.borrow();
+        let mut taken = listed.iter().filter(|(node, _)| **node != member.node).flat_map(|(_, urls)| urls);
+        taken.any(|url| is_claimable(member, &url.address.to_string()))
     }
 
     /// Applies the rules that only etcd has. Safety does not depend on them, so the leader need not.
@@ -61,6 +97,9 @@ impl NodeCluster {
         let latest = &self.node.topology.configurations().latest;
         let awaits_promotion = |member: &&Member| self.is_etcd_learner(latest, member.node);
         match change {
+            Change::AddLearner(new) | Change::Replace { new, .. } if self.has_url_of_another(new) => {
+                Err(Status::PEER_URLS_EXIST)
+            }
             // Installers repeat an addition, and take this error for success.
             Change::AddLearner(new) if latest.members().any(|member| overlap(member, new)) => {
                 Err(Status::PEER_URLS_EXIST)

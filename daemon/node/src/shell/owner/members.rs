@@ -32,7 +32,7 @@ impl Owner {
     /// that voter fences it.
     pub(super) fn nominate(&self, target: NodeId) {
         let is_fit = self.replica.progress().iter().any(|peer| peer.node == target && peer.caught_up);
-        let Some(address) = self.node.topology.address_of(target).filter(|_| is_fit) else { return };
+        let Some(address) = self.node.topology.candidate_address(target).filter(|_| is_fit) else { return };
         let coordinator = self.election.coordinator().clone();
         self.node.tasks.spawn(async move {
             if let Err(error) = coordinator.nominate(&address, NOMINATION_TIMEOUT).await {

@@ -38,7 +38,7 @@ pub(super) enum Staleness {
 ///
 /// # Errors
 /// See [`RunError`].
-pub async fn run(config: Config) -> Result<(), RunError> {
+pub async fn run(mut config: Config) -> Result<(), RunError> {
     // A signal between two starts counts as well.
     let mut signals = StopSignals::new()?;
     let mut staleness = Staleness::None;
@@ -47,6 +47,9 @@ pub async fn run(config: Config) -> Result<(), RunError> {
     }
     // Whether etcd's data is due for a conversion, and whether that repeats an earlier one.
     let mut due = Some(false);
+    if let Some(conversion) = &conversion {
+        conversion.adopt_urls(&mut config);
+    }
     loop {
         let mut conversion = None;
         if let Some(again) = due.take() {

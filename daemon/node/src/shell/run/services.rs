@@ -43,7 +43,7 @@ impl Start {
         let node = &self.node;
         let (forwarder, forwards) = Forwarder::new(self.node.forwarded.clone());
         if let Some(config) = &self.config.etcd {
-            let (native, mode) = (listeners.native.address(), self.config.etcd_mode.as_ref());
+            let (native, mode) = (listeners.native[0].0.address(), self.config.etcd_mode.as_ref());
             let port = etcd::Port::new(
                 node,
                 forwarder.clone(),
@@ -64,7 +64,7 @@ impl Start {
             node.tasks.spawn(Arc::clone(&console).serve(listener, self.closing.clone()));
             self.console = Some(console);
         }
-        listen(listeners.native, clients, self.config.common.max_connections, self.closing.clone());
+        listen(listeners.native, &clients, self.config.common.max_connections, &self.closing);
         self.until_closing(Arc::clone(&self.hub).run());
         if let Some(pod) = node.settings.pod.clone() {
             self.until_closing(pod.follow());
