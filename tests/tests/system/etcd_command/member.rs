@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use quorumkv_etcd::client::Client;
+use quorumkv_etcd::messages::MemberListRequest;
 use quorumkv_secure::ClientTls;
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, kvd_binary};
 use quorumkv_tests::command::KillOnDrop;
@@ -47,6 +48,26 @@ impl Member {
 
     pub(super) fn address(&self, port: usize) -> SocketAddr {
         ([127, 0, 0, 1], self.ports[port].port()).into()
+    }
+
+    pub(super) fn url(&self, scheme: &str, port: usize) -> String {
+        format!("{scheme}://{}", self.address(port))
+    }
+
+    /// A path in its working directory.
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub(super) async fn id(&self) -> Result<u64> {
+        let list = self.client(None).await?.call(MemberListRequest::default()).await?;
+        Ok(list.header.context("a header")?.member_id)
+    }
+
+    /// The peer URLs that it lists for a member.
+    pub(super) async fn peer_urls_of(&self, id: u64) -> Result<Vec<String>> {
+        let list = self.client(None).await?.call(MemberListRequest { linearizable: true }).await?;
+        Ok(list.members.into_iter().find(|member| member.id == id).context("the member")?.peer_urls)
     }
 
     /// Starts it with these schemes for clients and peers. `flags` win over the URLs that follow from them.

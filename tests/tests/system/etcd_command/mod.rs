@@ -1,6 +1,8 @@
 //! kvd with etcd's command line. The units and certificates of installers are in `tests/external`.
 
+mod installers;
 mod member;
+mod peer_urls;
 
 use std::fs;
 use std::process::Command;
