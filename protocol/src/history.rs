@@ -17,8 +17,7 @@ pub struct ClusterSettings {
     /// How much history is kept; `None` if history is off.
     pub history: Option<Retention>,
     /// The compaction mark. While history is on, the state can be read at this version and all later ones, and
-    /// their events can be watched with the previous values. Rows that were replaced before it are dead. It may be the
-    /// version after the present one, which can always be read.
+    /// their events can be watched with the previous values. Rows that were replaced before it are dead.
     pub compacted: Version,
 }
 

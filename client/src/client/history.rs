@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::client::request::RequestError;
 
 impl Client {
-    /// Turns history on for the whole cluster, or changes its retention. Returns the cluster's version.
+    /// Turns history on for the whole cluster, or changes its retention. Returns a version from which on it is kept.
     ///
     /// # Errors
     /// See [`RequestError`].

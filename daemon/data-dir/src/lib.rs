@@ -79,7 +79,7 @@ struct ClusterRecord {
     members: Vec<MemberRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     learners: Vec<MemberRecord>,
-    /// The version of the entry that made them members; 0 for the first ones.
+    /// The index of the entry that made them members; 0 for the first ones.
     #[serde(default, skip_serializing_if = "is_zero")]
     version: u64,
 }
@@ -268,7 +268,7 @@ fn decode(bytes: &[u8]) -> Result<Identity, String> {
             let members = cluster.members.into_iter().map(member).collect::<Result<_, _>>()?;
             let learners = cluster.learners.into_iter().map(member).collect::<Result<_, _>>()?;
             let id = cluster.id.parse().map_err(|_| format!("{:?} is not a cluster id", cluster.id))?;
-            // Within the log of one cluster, the version alone says which configuration is newer.
+            // Within the log of one cluster, the index alone says which configuration is newer.
             let entry = EntryId::new(Epoch::ZERO, LogIndex::new(cluster.version));
             let configuration = Configuration { id: entry, learners, ..Configuration::first(members) };
             Some(Membership { cluster: id, configuration })

@@ -222,8 +222,8 @@ impl<S: StateView> Evaluation<'_, S> {
 
     fn compact(&mut self, version: Version) -> Result<(), Rejection> {
         self.require_version(version)?;
-        if version <= self.settings.compacted {
-            return Err(Rejection::Compacted { oldest: self.settings.compacted });
+        if version == self.settings.compacted {
+            return Err(Rejection::Compacted { oldest: version });
         }
         self.settings.compacted = version;
         Ok(())
@@ -235,7 +235,7 @@ impl<S: StateView> Evaluation<'_, S> {
             Err(Rejection::HistoryOff)
         } else if version > newest {
             Err(Rejection::FutureVersion { newest })
-        } else if version < self.settings.compacted.min(newest) {
+        } else if version < self.settings.compacted {
             Err(Rejection::Compacted { oldest: self.settings.compacted })
         } else {
             Ok(())

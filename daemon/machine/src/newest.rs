@@ -82,9 +82,11 @@ impl<'a, S: StateView> NewestState<'a, S> {
 
     /// Gives the next entry its version, if the cluster counts them from that entry on.
     pub(crate) fn numbered(&self, mutation: Mutation) -> Mutation {
-        let version = mutation.settings().unwrap_or_else(|| self.settings()).counts_versions().then(|| {
+        let settings = mutation.settings().unwrap_or_else(|| self.settings());
+        let version = settings.counts_versions().then(|| {
             let is_change = mutant!(UnchangedTakesVersion => true, else !mutation.effects.is_empty());
-            if is_change { self.version().next() } else { self.version() }
+            // Clients read and watch from the version that they were last told, so the mark is never beyond it.
+            if is_change { self.version().next() } else { self.version().max(settings.compacted) }
         });
         Mutation { version: mutation.version.or(version), ..mutation }
     }

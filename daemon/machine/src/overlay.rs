@@ -19,7 +19,7 @@ use crate::controls::UnappliedControls;
 /// No sweep runs below this many keys and requests.
 const MIN_SWEEP_SIZE: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// Entries of unapplied entries by the key they touch and by the request they came from.
+/// Indexes of unapplied entries by the key they touch and by the request they came from.
 ///
 /// Applied entries are removed lazily and in bulk, because removing one costs as much as adding it.
 #[derive(Debug)]

@@ -156,9 +156,10 @@ fn open(
     let kept = state.version();
     state.skip_to(state.applied().index.max(skipped_to.lowest_index()))?;
     let version = next().index.as_version();
-    let counted = settings.is_some_and(|settings| settings.counts_versions()).then_some(skipped_to.max(kept));
     // Watches and reads from before the gap must fail, because the old cluster may have gone on.
-    let compacted = history_from.unwrap_or(counted.map_or(version, |first| first.max(kept.next())));
+    let first = if history_from.is_some() { skipped_to.max(kept) } else { skipped_to.max(kept.next()) };
+    let counted = settings.is_some_and(|settings| settings.counts_versions()).then_some(first);
+    let compacted = history_from.or(counted).unwrap_or(version);
     let settings = settings.map(|settings| ClusterSettings { compacted, ..settings });
     let put = |record| Control::Access(Box::new(RowChange::Put(Row { version, created: version, record })));
     let controls: Vec<_> = settings

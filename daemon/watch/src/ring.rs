@@ -68,11 +68,11 @@ impl Ring {
     }
 
     /// Appends entries that the state already has, so that a read that follows an event is never behind it. Older
-    /// pages are evicted until the ring has at most `capacity` bytes, or only one page.
+    /// pages are evicted until the ring has at most `capacity` bytes, or only one page. A version without events counts
+    /// too, because a read may report it, and a client may then wait for its watch to reach it.
     ///
     /// # Panics
-    /// If the entries do not follow the last ones. Those without events count too, because a read may report their
-    /// version, and a client may then wait for its watch to reach it.
+    /// If the page has a version that the ring has passed.
     pub fn append(&mut self, page: Page, capacity: usize) {
         let bounds = &mut self.bounds;
         assert!(page.after >= bounds.applied, "the ring gets each version once, in order");

@@ -131,9 +131,9 @@ pub enum RowKey {
 /// A record with its versions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    /// The version of the entry that wrote it.
+    /// The index of the entry that wrote it.
     pub version: Version,
-    /// The version of the entry that created it. It distinguishes a user from an earlier one of the same name.
+    /// The index of the entry that created it. It distinguishes a user from an earlier one of the same name.
     pub created: Version,
     /// The record.
     pub record: Record,

@@ -118,9 +118,10 @@ pub(crate) async fn run(
                 name,
                 match (edited, &successor) {
                     // The change ends this connection, which may cost the answer. The new secret logs in only if it was made.
-                    (Err(failure), Some(successor)) if failure.code() == Some(Code::OutcomeUnknown) => Some(
-                        successor.access().await.map_err(|_| failure)?.version(&RowKey::User(name.clone())),
-                    ),
+                    (Err(failure), Some(successor)) if failure.code() == Some(Code::OutcomeUnknown) => {
+                        successor.access().await.map_err(|_| failure)?;
+                        Some(successor.seen_version())
+                    }
                     (edited, _) => edited?,
                 },
             )

@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use crate::output::{Column, Format, Output, number, printable, text};
 
 const COLUMNS: [Column; 5] =
-    [text("NODE"), text("ADDRESS"), text("ROLE"), text("STATE"), number("VERSIONS BEHIND")];
+    [text("NODE"), text("ADDRESS"), text("ROLE"), text("STATE"), number("ENTRIES BEHIND")];
 
 pub(super) fn show(members: &Members, output: &mut Output) -> Result<(), Failure> {
     if output.format == Format::Json {

@@ -171,9 +171,9 @@ impl Participant {
 
     fn on_message(&mut self, link: LinkId, message: Message) {
         match message {
-            Message::Moving(mut peer, charters, moving) => {
+            Message::Moving(mut peer, charters, urls, moving) => {
                 peer.moving = Some(moving);
-                self.on_message(link, Message::Chartered(peer, charters));
+                self.on_message(link, Message::Chartered(peer, charters, urls));
             }
             Message::Chartered(mut peer, charters, urls) => {
                 if let Some(directory) = &mut peer.directory {

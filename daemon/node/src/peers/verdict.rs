@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorumkv_protocol::NodeId;
 use tokio::time::sleep;
 
+use super::announcement::Announcement;
 use super::links::Contact;
 use super::mesh::Mesh;
 
@@ -47,7 +48,7 @@ impl Mesh {
         {
             Some(Contact::Open(link)) => {
                 let peer = shared.participant.peer_on(*link);
-                peer.and_then(super::Announcement::cluster).is_some_and(|cluster| cluster != own.cluster)
+                peer.and_then(Announcement::cluster).is_some_and(|cluster| cluster != own.cluster)
             }
             _ => false,
         };

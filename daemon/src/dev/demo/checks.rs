@@ -21,6 +21,7 @@ pub(super) fn applied(written: &Written, last: Option<&Versioned>) -> Result<(),
 pub(super) fn votes(members: &Members, version: Version) -> Result<Vec<NodeId>, String> {
     let voters = || members.members.iter().filter(|status| status.votes);
     let voted: Vec<NodeId> = voters()
+        // Each entry that a member lacks has added at most one version.
         .filter(|status| members.last.get().saturating_sub(status.behind) >= version.get())
         .map(|status| status.member.node)
         .collect();

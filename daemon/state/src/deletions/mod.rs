@@ -76,7 +76,7 @@ impl View {
 impl Deletions {
     /// Takes an entry into the summary. `before` are the settings that precede it.
     pub(crate) fn apply(summary: &mut Option<Self>, entry: &Entry, before: ClusterSettings) {
-        let version = entry.id.version;
+        let version = entry.write_id().version;
         for control in entry.controls() {
             let Control::Settings(settings) = control else { continue };
             let mark = settings.compacted;

@@ -1,16 +1,16 @@
 //! Which watches may skip the compacted history.
 
-use quorumkv_protocol::Version;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::range::Span;
+use quorumkv_protocol::{LogIndex, Version};
 
 use super::{id_at, open, put, request_at, write_entry};
 use crate::deletions::DELETIONS;
 use crate::{SnapshotSource, Staging, State};
 
 fn next(state: &State) -> u64 {
-    state.applied().version.get() + 1
+    state.applied().index.get() + 1
 }
 
 fn write(state: &State, effect: Effect) -> u64 {
@@ -95,7 +95,7 @@ fn nothing_is_assumed_of_the_time_before_an_upgrade_or_a_recovery() {
     configure(&state, DELETIONS, write(&state, put("other", "")), false);
     assert_eq!([after, upgraded].map(|after| may_skip(&state, "idle", after)), [[true, false], [true; 2]]);
 
-    state.skip_to(Version::new(1000)).expect("skip");
+    state.skip_to(LogIndex::new(1000)).expect("skip");
     configure(&state, DELETIONS, 1001, false);
     assert_eq!(may_skip(&state, "idle", upgraded), [false; 2]);
 }

@@ -62,9 +62,10 @@ impl Moment {
         let upgrade = Control::Settings(ClusterSettings { protocol: COUNTED_VERSIONS, ..self.settings });
         let (effects, controls) =
             if is_changeover { (Vec::new(), vec![upgrade]) } else { self.any_changes(random) };
-        let version = (is_changeover || self.settings.counts_versions())
-            .then(|| if effects.is_empty() { self.version } else { self.version.next() });
-        let mutation = Mutation { effects: effects.into(), controls, version, completion: None };
+        let mut mutation = Mutation { effects: effects.into(), controls, ..Mutation::default() };
+        let settings = mutation.settings().unwrap_or(self.settings);
+        let version = if mutation.effects.is_empty() { self.version } else { self.version.next() };
+        mutation.version = settings.counts_versions().then_some(version.max(settings.compacted));
         Entry { id: id_at(index), body: Body::Write(mutation).into() }
     }
 
@@ -200,9 +201,6 @@ impl Versions {
             return;
         }
         self.check_keys(&view.before(newest.next()).expect("it is the present"), random);
-        if oldest > newest {
-            return;
-        }
         assert_eq!(view.at(oldest.previous()).err(), Some(Rejection::Compacted { oldest }));
         for version in [oldest, Version::new(random.u64(oldest.get()..=newest.get()))] {
             self.check_keys(&view.at(version).expect("it is kept"), random);

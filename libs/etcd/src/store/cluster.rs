@@ -110,7 +110,7 @@ pub struct PortTraffic {
 pub struct NodeStatus {
     /// The id of the leader, if the node hears one.
     pub leader: Option<u64>,
-    /// The highest version that is known to be committed.
+    /// The highest index that is known to be committed.
     pub committed: LogIndex,
     /// Whether the node receives the log, but does not vote.
     pub is_learner: bool,

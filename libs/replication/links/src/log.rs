@@ -130,7 +130,7 @@ pub enum ReadEntriesError {
     /// The log does not have the entries, or cannot be read.
     #[error(transparent)]
     Read(#[from] wal::ReadError),
-    /// An undamaged record holds no entry, so another index of kvd wrote it.
+    /// An undamaged record holds no entry, so another version of kvd wrote it.
     #[error("the entry at {index} is malformed: {source}")]
     Decode {
         /// The index of the record.

@@ -1,7 +1,7 @@
 //! Clusters of mixed releases: nothing is logged before every member can read it (docs/design/upgrades.md).
 //!
 //! A majority is not enough, because the others could never catch up. A node that has once offered a protocol
-//! index always will: older releases refuse its data directory, and an empty directory has a new identity.
+//! version always will: older releases refuse its data directory, and an empty directory has a new identity.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a peer is known to be unable to read a log or a snapshot that needs the protocol version `required`.
-/// `spoken` is the index of the last link to the peer, if there was one.
+/// `spoken` is the version of the last link to the peer, if there was one.
 #[must_use]
 pub fn is_outdated(spoken: Option<u16>, required: u16) -> bool {
     spoken.is_some_and(|spoken| spoken < required)

@@ -164,8 +164,7 @@ impl Store {
 
     /// The keys at a version, if that is the applied one or in the history.
     pub(crate) fn at(&self, version: Version) -> Option<View<'_>> {
-        let oldest =
-            self.settings.history.map_or(self.version, |_| self.settings.compacted.min(self.version));
+        let oldest = self.settings.history.map_or(self.version, |_| self.settings.compacted);
         (oldest..=self.version).contains(&version).then_some(View { store: self, version })
     }
 

@@ -47,9 +47,6 @@ pub async fn run(mut config: Config) -> Result<(), RunError> {
     }
     // Whether etcd's data is due for a conversion, and whether that repeats an earlier one.
     let mut due = Some(false);
-    if let Some(conversion) = &conversion {
-        conversion.adopt_urls(&mut config);
-    }
     loop {
         let mut conversion = None;
         if let Some(again) = due.take() {
@@ -57,6 +54,9 @@ pub async fn run(mut config: Config) -> Result<(), RunError> {
                 prepared = Conversion::prepare(&config, again) => prepared?,
                 _ = signals.next() => return Ok(()),
             };
+        }
+        if let Some(conversion) = &conversion {
+            conversion.adopt_urls(&mut config);
         }
         let retreat = CancellationToken::new();
         let ended = run_once(config.clone(), staleness, conversion, retreat.clone()).await;

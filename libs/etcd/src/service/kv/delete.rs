@@ -51,7 +51,7 @@ impl Service {
             (Cost::of(&request.range_end), self.store.view(call.deadline).map_err(after_commit)?);
         let read = self.read(call, view, cost, move |view, memory| {
             let mut prev_kvs = Vec::new();
-            for part in &parts {
+            for part in parts.iter().filter(|part| part.deleted > 0) {
                 prev_kvs.append(&mut read_all(&Keys::new(&*view.before(part.version)?), &part.span, memory)?);
             }
             Ok(prev_kvs)

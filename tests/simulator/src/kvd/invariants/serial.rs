@@ -323,7 +323,7 @@ impl<'a> Execution<'a> {
             Step::RequireVersion { version } if *version > self.newest => {
                 return Err(Rejection::FutureVersion { newest: self.newest });
             }
-            Step::RequireVersion { version } if *version < self.compacted.min(self.newest) => {
+            Step::RequireVersion { version } if *version < self.compacted => {
                 return Err(Rejection::Compacted { oldest: self.compacted });
             }
             Step::RequireVersion { .. } => {}

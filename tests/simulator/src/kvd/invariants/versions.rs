@@ -1,5 +1,5 @@
-//! A new cluster has version 1, each change of keys adds one, and nothing else does. No version is used twice, even
-//! when a cluster begins to count them (docs/design/versions.md).
+//! A new cluster has version 1, each change of keys adds one, and so does only a compaction mark or a horizon that
+//! passes it. No version is used twice, even when a cluster begins to count them (docs/design/versions.md).
 
 use quorumkv_protocol::hello::COUNTED_VERSIONS;
 use quorumkv_protocol::mutation::{Body, Entry};
@@ -23,7 +23,8 @@ impl Versions {
             Body::Write(write) if is_counted => {
                 let is_empty = write.completion.is_none() && write.controls.is_empty() && !is_change;
                 assert!(!is_empty || before.horizon() > last, "{} uses up a version without need", entry.id);
-                if is_change || is_empty { last.next() } else { last }
+                let passes = entry.settings().is_some_and(|settings| settings.compacted > last);
+                if is_change || is_empty || passes { last.next() } else { last }
             }
             Body::Open if last == Version::FIRST => last,
             _ if is_counted => last,
