@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 #[derive(Clone, Debug)]
 pub(crate) struct Url {
     pub(crate) is_tls: bool,
-    /// The member's address in the configuration. A URL without a host and a port has one that is derived from it.
+    /// The member's address in the configuration. A URL without a host and a port has one that is derived
+    /// from it.
     pub(crate) address: HostPort,
     /// What follows the scheme, as it was written.
     place: String,
@@ -44,7 +45,8 @@ impl Url {
         texts.iter().filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// The path of a Unix socket. As in etcd, `unix://127.0.0.1:1` is a file of that name in the working directory.
+    /// The path of a Unix socket. As in etcd, `unix://127.0.0.1:1` is a file of that name in the working
+    /// directory.
     pub(crate) fn socket(&self) -> Option<&Path> {
         self.is_unix.then(|| Path::new(&self.place))
     }

@@ -23,7 +23,8 @@ pub(crate) enum Message {
     Announcement(Box<Announcement>),
     Keepalive,
     Keeper(GenerationId, memory::Message),
-    /// An announcement with the charters and URLs of its directory. It takes the place of the first from protocol 6 on.
+    /// An announcement with the charters and URLs of its directory. It takes the place of the first from
+    /// protocol 6 on.
     Chartered(Box<Announcement>, Charters, UrlRecords),
     /// Like the one before, from a node that has moved from etcd, or is about to.
     Moving(Box<Announcement>, Charters, UrlRecords, Move),

@@ -1,4 +1,5 @@
-//! The members' peer URLs under etcd's command line: for the dialer, for the list of members, and for the next start.
+//! The members' peer URLs under etcd's command line: for the dialer, for the list of members, and for the
+//! next start.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -57,8 +58,8 @@ impl Mesh {
         self.spawn(Arc::clone(self).offer_detours(texts(&listing.port.detours)));
     }
 
-    /// Tells the dialer and the list of members what each address stands for. A member that has only just claimed its id
-    /// has registered nothing, so the URLs with which members were added stay in `added`.
+    /// Tells the dialer and the list of members what each address stands for. A member that has only just
+    /// claimed its id has registered nothing, so the URLs with which members were added stay in `added`.
     pub(super) fn publish_urls(&self, added: &mut BTreeMap<NodeId, Vec<Url>>) {
         let Some(listing) = &self.listing else { return };
         let own = self.shared.lock().participant.own.clone();
@@ -165,8 +166,8 @@ impl Mesh {
         }
     }
 
-    /// A member of etcd works although its listed URLs are wrong, since the connections that it opens carry all messages.
-    /// Installers rely on that to send `member update` to the member that has moved.
+    /// A member of etcd works although its listed URLs are wrong, since the connections that it opens carry
+    /// all messages. Installers rely on that to send `member update` to the member that has moved.
     async fn offer_detours(self: Arc<Self>, detours: Vec<String>) {
         let is_unreached = || self.node.topology.cluster().is_some() && !self.node.topology.has_leader();
         let mut reached = Instant::now();

@@ -1,5 +1,5 @@
-//! Decides, without IO, which peer URLs a member has (docs/design/peers.md#peer-urls). The log holds one address of each
-//! member. The directory holds lists of URLs, of which the first with that address counts.
+//! Decides, without IO, which peer URLs a member has (docs/design/peers.md#peer-urls). The log holds one
+//! address of each member. The directory holds lists of URLs, of which the first with that address counts.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ pub(super) fn listed(directory: &Directory, member: &Member) -> Option<Vec<Url>>
     lists.find(|urls| urls.iter().any(|url| url.is_at(&member.address)))
 }
 
-/// Where else a member may be: at the URLs with which it has started, until it is restarted after an update, and at those
-/// that it offers. A member that is listed only with TLS has no plain detour.
+/// Where else a member may be: at the URLs with which it has started, until it is restarted after an update,
+/// and at those that it offers. A member that is listed only with TLS has no plain detour.
 pub(super) fn detours(directory: &Directory, node: NodeId, listed: &[Url]) -> Vec<Url> {
     let registered = directory.registrations.get(&node).map(|(_, it)| &it.profile.peer_urls);
     let offered = directory.urls.detours.get(&node).map(|(_, urls)| urls);

@@ -1,5 +1,6 @@
-//! Logs, in etcd's words, whether this node's data still belongs to its cluster. Bitnami's script starts a member only to
-//! wait for such a line, or for that of a removal, and empties the directory unless it is the good one.
+//! Logs, in etcd's words, whether this node's data still belongs to its cluster. Bitnami's script starts a
+//! member only to wait for such a line, or for that of a removal, and empties the directory unless it is the
+//! good one.
 
 use std::sync::Arc;
 use std::time::Duration;

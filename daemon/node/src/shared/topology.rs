@@ -188,7 +188,8 @@ impl Topology {
         self.address_book.address_of(node)
     }
 
-    /// The address by which the election knows a member. After an update, that is the old one until its restart.
+    /// The address by which the election knows a member. After an update, that is the old one until its
+    /// restart.
     pub(crate) fn candidate_address(&self, node: NodeId) -> Option<String> {
         self.advertised.borrow().get(&node).cloned().or_else(|| self.address_of(node))
     }

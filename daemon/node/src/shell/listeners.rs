@@ -9,7 +9,8 @@ use super::error::RunError;
 use crate::config::{Config, ConsolePort, Endpoint, Socket};
 
 pub(super) struct Listeners {
-    /// For clients and other nodes, each with whether it is for plain peer URLs of etcd. That one comes first.
+    /// For clients and other nodes, each with whether it is for plain peer URLs of etcd. That one comes
+    /// first.
     pub(super) native: Vec<(Listener, bool)>,
     /// For health and metrics.
     pub(super) admin: Option<Listener>,

@@ -48,8 +48,9 @@ impl Target {
 }
 
 impl Destination {
-    /// The first connection on which the node answers. Without one, the outcome is that of a listed target: another
-    /// node's answer, or else an error. That is a refused connection only if all refuse, since it means a dead process.
+    /// The first connection on which the node answers. Without one, the outcome is that of a listed target:
+    /// another node's answer, or else an error. That is a refused connection only if all refuse, since it
+    /// means a dead process.
     pub(crate) async fn race<F>(&self, attempt: impl Fn(Target) -> F) -> Result<Opened, ConnectionError>
     where
         F: Future<Output = Result<Opened, ConnectionError>>,

@@ -37,8 +37,8 @@ impl Dialer {
         }
     }
 
-    /// Sets the certificates for [targets](Target) with TLS. They are loaded at their first use, so that a cluster without
-    /// TLS needs none.
+    /// Sets the certificates for [targets](Target) with TLS. They are loaded at their first use, so that a
+    /// cluster without TLS needs none.
     #[must_use]
     pub fn with_tls(self, tls: Security) -> Self {
         Self { tls, ..self }
@@ -55,8 +55,8 @@ impl Dialer {
         &self.security
     }
 
-    /// Connects to another node, and performs the handshake. TLS is as the [`Destination`] of the address says, or else as
-    /// `--tls` does. Afterwards, frames may have up to `frame_limit` bytes.
+    /// Connects to another node, and performs the handshake. TLS is as the [`Destination`] of the address
+    /// says, or else as `--tls` does. Afterwards, frames may have up to `frame_limit` bytes.
     pub async fn connect(
         &self,
         address: &str,

@@ -55,7 +55,8 @@ impl From<ConnectionError> for Denial {
 }
 
 impl Greeting {
-    /// Performs the TLS handshake if the port has `security` and the other side begins one, and receives its `Hello`.
+    /// Performs the TLS handshake if the port has `security` and the other side begins one, and receives its
+    /// `Hello`.
     pub(crate) async fn receive(
         security: Option<&Security>,
         socket: TcpStream,

@@ -189,7 +189,8 @@ impl Listener {
             };
             match self.limit.acquire(address.ip().to_canonical()) {
                 Ok(slot) => {
-                    // These fail only on a Unix socket, or on a broken connection, which its first read reports.
+                    // These fail only on a Unix socket, or on a broken connection, which its first read
+                    // reports.
                     let _ = stream.set_nodelay(true);
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
                     let eviction = self.handshakes.as_mut().map(PendingHandshakes::begin).unwrap_or_default();

@@ -47,7 +47,8 @@ async fn talos_adds_a_member_follows_its_new_address_and_lets_the_first_leave() 
             .replace('@', &certs.node().to_string_lossy());
     let id = grow(&mut a, &mut b, "https", &flags).await?;
 
-    // With data, Talos gives no --initial-… flag. It updates a member through that member, once it is healthy.
+    // With data, Talos gives no --initial-… flag. It updates a member through that member, once it is
+    // healthy.
     let (old, new) = (b.url("https", PEER), b.url("https", EXTRA));
     let moved = format!(
         "{flags} --name=b --initial-advertise-peer-urls= --listen-peer-urls=https://0.0.0.0:{}",

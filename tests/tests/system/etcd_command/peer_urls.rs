@@ -50,7 +50,8 @@ async fn members_move_to_https_and_back_one_at_a_time() -> Result<()> {
         }
     }
 
-    // Whoever takes the place of an https member is spoken to only in TLS, also by a member that listens on http.
+    // Whoever takes the place of an https member is spoken to only in TLS, also by a member that listens on
+    // http.
     members[2].kill();
     members[0].kill();
     let impostor = TcpListener::bind(members[2].address(PEER)).await?;

@@ -103,7 +103,8 @@ impl Member {
     }
 }
 
-/// The advertised URLs and the bound ports. A port on all addresses is taken to be on the hosts of the client URLs.
+/// The advertised URLs and the bound ports. A port on all addresses is taken to be on the hosts of the client
+/// URLs.
 fn detours(advertised: &[Url], sockets: &[(Socket, bool)], client_urls: &[Url]) -> Vec<Url> {
     let mut detours = advertised.to_vec();
     for (address, is_tls) in sockets.iter().filter_map(|(socket, is_tls)| Some((socket.tcp()?, *is_tls))) {

@@ -195,7 +195,8 @@ fn translate(given: &Given, variables: &Variables, machine: Machine) -> Result<L
     Ok(Launch { config, log_outputs, warnings, hosts, self_signed_years })
 }
 
-/// Sets the security of the peer port, and that with which the member dials. Returns a warning if it cannot dial `https`.
+/// Sets the security of the peer port, and that with which the member dials. Returns a warning if it cannot
+/// dial `https`.
 fn secure_peers(
     given: &Given,
     member: &mut Member,

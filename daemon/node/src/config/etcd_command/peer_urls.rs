@@ -1,5 +1,5 @@
-//! The peer URLs that the list of members has for this member. As in etcd, the `--initial-…` flags count only until
-//! there is such a list.
+//! The peer URLs that the list of members has for this member. As in etcd, the `--initial-…` flags count only
+//! until there is such a list.
 
 use std::path::Path;
 use std::{fs, io};

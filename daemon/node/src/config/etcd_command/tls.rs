@@ -111,8 +111,8 @@ impl Side {
         Ok(Security::with_policy(settings, policy))
     }
 
-    /// The security with which a member dials `https` while it listens only on `http`. As in etcd, one without a
-    /// certificate presents none, and trusts its authority or else those of the machine.
+    /// The security with which a member dials `https` while it listens only on `http`. As in etcd, one
+    /// without a certificate presents none, and trusts its authority or else those of the machine.
     pub(super) fn dialing(given: &Given, dir: &Path) -> Result<Security, CommandError> {
         if Self::Peer.has_identity(given) {
             return Self::Peer.security(given, dir, Settings::default());

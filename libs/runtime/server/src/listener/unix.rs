@@ -1,5 +1,5 @@
-//! Unix sockets. Their connections are held as [`TcpStream`]s, which read and write any stream socket, so that the layers
-//! above have one type. Such a stream has no addresses, and refuses the options of TCP.
+//! Unix sockets. Their connections are held as [`TcpStream`]s, which read and write any stream socket, so
+//! that the layers above have one type. Such a stream has no addresses, and refuses the options of TCP.
 
 use std::fs;
 use std::io;
@@ -17,7 +17,8 @@ pub const ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 /// Connects to the socket at `path`.
 ///
 /// # Errors
-/// The system's error. A missing file counts as a refused connection, since a server removes it when it stops.
+/// The system's error. A missing file counts as a refused connection, since a server removes it when it
+/// stops.
 pub async fn connect(path: &Path) -> io::Result<TcpStream> {
     match UnixStream::connect(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
