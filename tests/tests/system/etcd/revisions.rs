@@ -67,7 +67,7 @@ async fn both_ports_count_together_through_a_takeover() -> Result<()> {
     assert_eq!(put(&etcd, "key", "").await?, 2);
     assert_eq!(native.put("key", "").await?.version.get(), 3);
     assert_eq!(native.compare_and_set("key", Version::ZERO, "").await?.version.get(), 3);
-    cluster.kill(leader).await?;
+    cluster.kill(leader)?;
     assert_eq!(put(&etcd, "key", "").await?, 4);
     assert_eq!(cluster.status(follower).await?.last.get(), 4);
     // The client's own number must stay one that reads can wait for.
