@@ -76,6 +76,14 @@ install_helm() {
 
 helm_directory() { echo "$(realpath "$CARGO_TARGET_DIR")/helm-4/bin"; }
 
+# It comes before any etcd of the machine, which on Debian 12 is 3.4.
+use_etcd() {
+    local directory
+    directory=$(scripts/debian-etcd programs)
+    export PATH=$directory:$PATH
+    echo "$(etcd --version | sed -n 1p), from $directory"
+}
+
 # A daemon that this starts is a job of the calling script, and ends with it.
 start_docker() {
     local log=$CARGO_TARGET_DIR/dockerd.log tries=0 pid
@@ -109,7 +117,7 @@ prepare_machine() { # NEED...
     [[ $EUID -eq 0 ]] || fail "run this as root: its tests mount disks and cut networks. 'scripts/test --rust' needs no root"
     for need; do
         case $need in
-            nextest | kubernetes | helm | package-lists) others+=("$need") ;;
+            nextest | etcd | kubernetes | helm | package-lists) others+=("$need") ;;
             postgresql-18) others+=("$need") packages+=(postgresql-15) ;;
             docker) others+=("$need") packages+=(docker.io) ;;
             zookeeper) others+=(docker "$need") packages+=(docker.io openjdk-17-jdk-headless libzookeeper-java) ;;
@@ -121,6 +129,7 @@ prepare_machine() { # NEED...
         case $need in
             nextest) install_nextest ;;
             docker) start_docker ;;
+            etcd) use_etcd ;;
             zookeeper) section "ZooKeeper image" tests/zookeeper-image/build ;;
             package-lists) compgen -G '/var/lib/apt/lists/*_Packages*' >/dev/null || apt-get -q -q update ;;
             postgresql-18)

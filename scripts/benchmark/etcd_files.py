@@ -17,6 +17,7 @@ from pathlib import Path
 from etcd_members import ALL_KEYS, Gateway, Members
 from measure import number_after
 from runs import choose_programs, count, new_parser, scratch
+from systems import require_etcd
 
 QUOTA = f"--quota-backend-bytes={64 << 30}"
 PATIENCE_SECONDS = 3600
@@ -75,6 +76,7 @@ def main() -> None:
     parser.add_argument("--megabytes", type=count, default=2000, help="of values (2000)")
     parser.add_argument("--value-size", type=count, default=4000, help="in bytes (4000)")
     arguments = choose_programs(parser, ["kvd"])
+    require_etcd()
     for megabytes in (arguments.megabytes / 10, arguments.megabytes):
         print(f"bench: filling etcd with {megabytes:g} MB", file=sys.stderr)
         with scratch() as data, Members(data, "member", 27100) as member:

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from measure import fill, load
 from runs import Run, choose_programs, measure, options
-from systems import Etcd, Kvd, address, install_peers
+from systems import Etcd, Kvd, address, require_etcd
 
 
 def nodes(run: Run) -> None:
@@ -57,7 +57,7 @@ CAP = 192 << 20
 
 def keys(run: Run) -> None:
     """More keys than fit into memory, and etcd with as many."""
-    install_peers()
+    require_etcd()
     for count in (10_000, 100_000, 1_000_000, 10_000_000):
         workload = ["--keys", str(count)]
         cluster = Capped(run.data)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from measure import fill, load
 from runs import Run, choose_programs, count, measure, options
-from systems import PEERS, Kvd, install_peers
+from systems import PEERS, Kvd, install_peers, require_etcd
 
 OPERATIONS = ["put", "get", "get-local"]
 CLIENTS = [1, 16, 64, 256]
@@ -27,6 +27,7 @@ LIMITS = {"put": "quorum-put", "get": "quorum-get", "get-local": "local-get"}
 def peers(run: Run, rounds: int, only_clients: list[int] | None) -> None:
     """Runs each load on all systems back to back, because the machine's speed varies within minutes."""
     install_peers()
+    require_etcd()
     loads = [(op, clients) for op in OPERATIONS for clients in only_clients or CLIENTS]
     if not only_clients:
         loads.append(("mixed", 64))

@@ -389,9 +389,13 @@ class Redis(Cluster):
 PEERS = [Etcd, ZooKeeper, Redis]
 
 
+@cache
 def require_etcd() -> None:
-    if not shutil.which("etcd"):
-        sys.exit("bench: etcd is not installed: on Debian, install etcd-server")
+    """Puts the etcd of the tests first in PATH. KV_TEST_ETCD names the directory of another one."""
+    found = subprocess.run([ROOT / "scripts/debian-etcd", "programs"], stdout=subprocess.PIPE, text=True, check=False)
+    if found.returncode:
+        sys.exit("bench: etcd could not be installed")
+    os.environ["PATH"] = f"{found.stdout.strip()}:{os.environ['PATH']}"
 
 
 @cache
@@ -400,8 +404,8 @@ def etcd_version() -> str:
 
 
 def install_peers() -> None:
-    """Installs Debian's packages of the peers, where something is missing."""
-    needed = {"etcd": "etcd-server", "redis-server": "redis-server", "java": "default-jre-headless"}
+    """Installs Debian's packages of Redis and ZooKeeper, where something is missing."""
+    needed = {"redis-server": "redis-server", "java": "default-jre-headless"}
     missing = [package for command, package in needed.items() if not shutil.which(command)]
     jars = {
         "zookeeper": "libzookeeper-java",

@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 NOT_SOURCE = ("tests/*", "benches/*", "examples/*", "*/tests/*", "*/tests.rs", "*_tests.rs", "*/fuzz.rs")
 # These choose other programs, seeds or durations.
 OVERRIDES = (
-    "KVD_BIN", "KVCTL_BIN", "KEEPERD_BIN", "BROKER_BIN", "SEQUEL_BIN", "KV_TEST_KEEPER",
+    "KVD_BIN", "KVCTL_BIN", "KEEPERD_BIN", "BROKER_BIN", "SEQUEL_BIN", "KV_TEST_KEEPER", "KV_TEST_ETCD",
     "SEED", "SEEDS", "SEQUEL_CHAOS_SECONDS", "KV_TEST_KUBERNETES_SOAK",
 )
 

@@ -35,9 +35,9 @@ impl Server {
         let mut command = Command::new(program);
         command.args(arguments(directory.path(), &numbers)).current_dir(&directory);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn().with_context(|| {
-            format!("{program} cannot be started; install it: apt-get install -y etcd-server redis-server")
-        })?;
+        let process = command
+            .spawn()
+            .with_context(|| format!("{program} cannot be started; scripts/test installs it"))?;
         let address = format!("127.0.0.1:{}", numbers[0]);
         let server = Self { _process: KillOnDrop(process), address, directory, _ports: ports };
         let answers = async || {

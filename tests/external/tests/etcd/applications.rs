@@ -1,5 +1,6 @@
 //! Real applications on kvd, unchanged. The scripts in `applications/` start them, and kvd too.
 
+use std::env;
 use std::ffi::OsStr;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -31,6 +32,16 @@ fn kubeadm_adds_promotes_and_removes_members_under_a_running_api_server() -> Res
 
 /// Runs a script of `applications/` in namespaces of its own, where the network has only loopback.
 pub(crate) fn drive(python: impl AsRef<OsStr>, script: &str, arguments: &[&Path]) -> Result<()> {
+    drive_with_path(&env::var("PATH")?, python, script, arguments)
+}
+
+/// The same with the programs that `path` finds.
+pub(crate) fn drive_with_path(
+    path: &str,
+    python: impl AsRef<OsStr>,
+    script: &str,
+    arguments: &[&Path],
+) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     for (name, binary) in [("kvd", kvd_binary()?), ("kvctl", kvctl_binary()?), ("keeperd", keeperd_binary()?)]
     {
@@ -39,7 +50,7 @@ pub(crate) fn drive(python: impl AsRef<OsStr>, script: &str, arguments: &[&Path]
     let mut command = Command::new("unshare");
     command.args(["--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "sh", "-c", INIT, "init"]);
     command.arg(python).arg("-B").arg(Path::new(SCRIPTS).join(script)).args(arguments);
-    command.env("PYTHONPATH", SHARED_MODULES).env("TMPDIR", scratch.path());
+    command.env("PATH", path).env("PYTHONPATH", SHARED_MODULES).env("TMPDIR", scratch.path());
     let printed = run(command.env("KV_TEST_PROGRAMS", scratch.path()))?;
     println!("{printed}");
     ensure!(printed.ends_with("all is well\n"), "{script} has ended early");

@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::applications::drive;
+use super::applications::{drive, drive_with_path};
 use super::peer::Etcd;
 use support::{AT_ONCE, Destination, Proxy, check_equal, fill, keys_at, lease, number, revision};
 
@@ -287,6 +287,14 @@ fn an_api_server_moves_without_losing_an_object() -> Result<()> {
 #[test]
 fn etcd_s_files_are_read_and_written_with_their_whole_content() -> Result<()> {
     drive("python3", "moving_files.py", &[])
+}
+
+/// Debian 12's own etcd writes another schema and other log entries than later versions.
+#[test]
+fn the_files_of_etcd_3_4_are_read_and_written_too() -> Result<()> {
+    let version = run(Command::new("/usr/bin/etcd").arg("--version"))?;
+    ensure!(version.contains("etcd Version: 3.4."), "this test needs Debian 12's etcd-server: {version}");
+    drive_with_path("/usr/sbin:/usr/bin", "python3", "moving_files.py", &[])
 }
 
 #[test]

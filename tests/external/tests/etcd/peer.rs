@@ -1,10 +1,16 @@
-//! A real etcd, from Debian's package.
+//! A real etcd: the one on the `PATH`, where `scripts/test` puts that of `scripts/debian-etcd`.
 
 use std::path::Path;
+use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
+use quorumkv_tests::command::run;
 
 use crate::packaged::Server;
+
+/// What to do if a program of etcd is missing or old.
+pub(crate) const ADVICE: &str =
+    "use scripts/test, or put the output of `scripts/debian-etcd programs` first in PATH";
 
 /// A cluster of one etcd on loopback. Dropping it kills it.
 pub(crate) struct Etcd(Server);
@@ -17,6 +23,8 @@ impl Etcd {
 
     /// The same with more flags, which override the usual ones. `flags` gets the URL for clients.
     pub(crate) async fn start_with(flags: impl FnOnce(&str) -> Vec<String>) -> Result<Self> {
+        let version = run(Command::new("etcd").arg("--version")).context(ADVICE)?;
+        ensure!(!version.contains("etcd Version: 3.4."), "etcd 3.4 is no oracle: {ADVICE}");
         let arguments = |directory: &Path, ports: &[u16]| {
             let [client, peer] = [ports[0], ports[1]].map(|port| format!("http://127.0.0.1:{port}"));
             let data = directory.join("data").display().to_string();

@@ -11,6 +11,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
+use crate::etcd::peer::ADVICE;
+
 /// Longer than `check perf` takes.
 const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -122,5 +124,5 @@ impl Running {
 }
 
 fn spawn(command: &mut Command) -> Result<Child> {
-    command.spawn().context("etcdctl cannot be started; install it: apt-get install -y etcd-client")
+    command.spawn().with_context(|| format!("etcdctl cannot be started: {ADVICE}"))
 }

@@ -1,9 +1,11 @@
 //! The commands of `etcdctl` for operators.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
+use quorumkv_tests::command::run;
 use serde_json::Value;
 
 use super::{Etcdctl, on_kvd};
@@ -94,7 +96,8 @@ async fn changes(etcdctl: &Etcdctl, follower: u64) -> Result<()> {
     one.run(&format!("member remove {id}")).await?;
     let directory = directory.path().display();
     one.run(&format!("snapshot save {directory}/snapshot")).await?;
-    one.run(&format!("snapshot restore {directory}/snapshot --data-dir={directory}/restored")).await.map(drop)
+    let restore = format!("snapshot restore {directory}/snapshot --data-dir={directory}/restored");
+    run(Command::new("etcdutl").args(restore.split(' '))).map(drop)
 }
 
 /// One field of each endpoint's answer.
