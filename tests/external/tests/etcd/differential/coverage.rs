@@ -24,7 +24,7 @@ const OVER_BOTH: &[(&str, &[&str])] = &[
     ("lease/timetolive", &["grantedTTL", "keys"]),
     ("lease/leases", &["leases"]),
     ("lease/keepalive", &["TTL"]),
-    ("watch", &["created", "mvcc: watcher range is empty"]),
+    ("watch", &["created", "mvcc: watcher range is empty", COMPACTED]),
 ];
 
 /// The same for gRPC alone. The events of all watches count here.

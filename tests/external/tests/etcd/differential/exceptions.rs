@@ -1,42 +1,29 @@
 //! Where etcd is no oracle.
 //!
-//! Debian has 3.4.23. In these cases today's etcd answers differently, and kvd follows that:
+//! The oracle is etcd 3.5. Where 3.7 answers differently, kvd follows 3.7, and the request is not generated:
 //!
-//! | Request | 3.4.23 | Today | Here |
-//! |---|---|---|---|
-//! | an unknown `sort_order` or `sort_target` | ignored, or a crash | `invalid sort option` | not generated |
-//! | a watch with a negative start | starts in the past | ended as compacted | not generated |
-//! | a transaction with a failing range before a failing put | the put's error | the range's | not generated |
-//! | progress without a watch, or with one that starts in the future | answered | no answer | [`answers_progress`] |
-//! | a watch from the compaction mark, with a delete at it | may lose the event | sends it | [`remove_events_at_compaction`] |
+//! | Request | 3.5 | 3.7 and kvd |
+//! |---|---|---|
+//! | an unknown `sort_order` or `sort_target` | ignored, or a crash | `invalid sort option` |
+//! | a transaction with a failing range before a failing put | the put's error | the range's |
 //!
-//! In two cases kvd differs from every etcd: it changes an [overlooked duplicate] at most once in a revision, and it
-//! has the previous values of the events at the compaction mark.
+//! In two cases kvd differs from every etcd: it changes an [overlooked duplicate] at most once in a revision,
+//! and it has the [previous values] of the events at the compaction mark.
 //!
+//! [previous values]: remove_previous_values_at_compaction
 //! [overlooked duplicate]: has_overlooked_duplicate
 
 use serde_json::Value;
 
-use super::step::for_each_field;
-use super::watches::Watches;
+use super::step::{for_each_field, number};
 
-/// Whether all versions of etcd answer a request for progress on this stream.
-pub(super) fn answers_progress(watches: &Watches) -> bool {
-    !watches.ids().is_empty() && watches.requests().all(|request| request["start_revision"] != "@future")
-}
-
-/// Removes the deletes at the rank of the compaction mark, and the previous values of the puts. kvd still has
-/// those values, and no version of etcd does.
-pub(super) fn remove_events_at_compaction(answer: &mut Value, compacted: usize) {
+/// etcd reads the previous value of an event at the revision before it, which is compacted. kvd still has it.
+pub(super) fn remove_previous_values_at_compaction(answer: &mut Value, compacted: i64) {
     for_each_field(answer, &mut |name, field| {
         let ("events", Value::Array(events)) = (name, field) else { return };
-        events.retain_mut(|event| {
-            if event["kv"]["mod_revision"] != compacted {
-                return true;
-            }
+        for event in events.iter_mut().filter(|event| number(&event["kv"]["mod_revision"]) == compacted) {
             event.as_object_mut().and_then(|fields| fields.remove("prev_kv"));
-            event["type"] != "DELETE"
-        });
+        }
     });
 }
 

@@ -83,7 +83,7 @@ impl Generator {
             self.maybe(&mut range, 35, "revision", |g| match g.random.u8(..10) {
                 0 => json!("@future"),
                 1 => json!(-1),
-                2..6 => format!("{}+", g.past(12)).into(),
+                2 => json!("@next"),
                 _ => g.past(12).into(),
             });
         }
@@ -156,7 +156,7 @@ impl Generator {
         match self.random.u8(..12) {
             0..3 => json!(0),
             3 => json!(-1),
-            4 => json!("@future"),
+            4 => json!(self.pick(&["@next", "@future"])),
             _ => self.past(6).into(),
         }
     }
@@ -164,7 +164,7 @@ impl Generator {
     fn compaction(&mut self) -> Value {
         let revision = match self.random.u8(..10) {
             0 => json!(self.random.i64(-1..=0)),
-            1 => json!("@future"),
+            1 => json!(self.pick(&["@next", "@future"])),
             _ => self.past(8).into(),
         };
         json!({"revision": revision, "physical": self.percent(20)})
@@ -191,9 +191,10 @@ impl Generator {
         }
         self.maybe(&mut watch, 30, "filters", |g| vec![g.pick(&["NOPUT", "NODELETE"])]);
         self.maybe(&mut watch, 60, "start_revision", |g| match g.random.u8(..12) {
-            0 => "@future".to_owned(),
-            1 | 2 => "@next".to_owned(),
-            _ => g.past(15),
+            0 => json!("@future"),
+            1 | 2 => json!("@next"),
+            3 => json!(-1),
+            _ => g.past(15).into(),
         });
         watch
     }
@@ -221,9 +222,9 @@ impl Generator {
         if self.percent(2) { "" } else { self.pick(&KEYS) }
     }
 
-    /// The placeholder for one of the last changes.
-    fn past(&mut self, changes: u8) -> String {
-        format!("@{}", self.random.u8(..changes))
+    /// The placeholder for one of the last revisions.
+    fn past(&mut self, revisions: u8) -> String {
+        format!("@{}", self.random.u8(..revisions))
     }
 
     fn maybe<T: Into<Value>>(

@@ -1,5 +1,5 @@
 //! Sends the same random sequence of requests to etcd and to three nodes of kvd, over gRPC and JSON, and
-//! compares the answers, the events and the errors. Revisions are compared by rank.
+//! compares the answers, the events and the errors. Both are new, so all revisions must be equal too.
 //!
 //! `SEEDS=n` sets the number of sequences. `SEED=n` runs only this one.
 
@@ -50,6 +50,7 @@ fn kvd_answers_as_etcd_does() -> Result<()> {
         let deadline = Instant::now() + SHRINK_TIME;
         let shorter = shrink(steps, Step::smaller, |steps| {
             Instant::now() < deadline
+                && runtime.block_on(run::align(&etcd_urls, &kvd_urls)).is_ok()
                 && compare(steps, &mut coverage).map_err(|found| difference = found).is_err()
         });
         let shorter: Vec<String> = shorter.iter().map(Step::to_string).collect();

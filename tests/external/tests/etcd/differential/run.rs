@@ -26,20 +26,32 @@ pub(super) async fn compare(
     steps: &[Step],
     coverage: &mut Coverage,
 ) -> Result<()> {
-    let etcd = Server::reset(etcd).await.context("empty etcd")?;
-    let kvd = Server::reset(kvd).await.context("empty kvd")?;
-    let mut run = Run { etcd, kvd, compacted: 0, coverage };
+    let [etcd, kvd] = [Server::connect(etcd).await?, Server::connect(kvd).await?];
+    let first = etcd.reset().await.context("empty etcd")?;
+    let found = kvd.reset().await.context("empty kvd")?;
+    ensure!(found == first, "the sequence starts at revision {first} on etcd, and at {found} on kvd");
+    let mut run = Run { etcd, kvd, revisions: Revisions::starting_at(first), coverage };
     for step in steps {
         run.step(step).await.with_context(|| step.to_string())?;
     }
     run.finish().await.context("at the end")
 }
 
+/// Brings both servers to the same state and revision, which a difference may have parted.
+pub(super) async fn align(etcd: &[String], kvd: &[String]) -> Result<()> {
+    let [etcd, kvd] = [Server::connect(etcd).await?, Server::connect(kvd).await?];
+    let revisions = [etcd.reset().await?, kvd.reset().await?];
+    let behind = if revisions[0] < revisions[1] { etcd } else { kvd };
+    for _ in 0..revisions[0].abs_diff(revisions[1]) {
+        behind.succeed(0, "kv/put", json!({"key": "a"})).await?;
+    }
+    Ok(())
+}
+
 struct Run<'a> {
     etcd: Server,
     kvd: Server,
-    /// The rank of the compaction mark.
-    compacted: usize,
+    revisions: Revisions,
     coverage: &'a mut Coverage,
 }
 
@@ -73,7 +85,8 @@ impl Run<'_> {
                 self.call(node, transport, method, request).await
             }
             Action::Watch(ref request) => {
-                let answers = both!(self, |server| server.watch(node, transport, request).await);
+                let resolved = self.revisions.resolve(request);
+                let answers = both!(self, |server| server.watch(node, transport, request, &resolved).await);
                 self.check(transport, "watch", answers)
             }
             Action::Cancel(id) if self.etcd.watches.node().is_some() => {
@@ -82,7 +95,7 @@ impl Run<'_> {
             }
             Action::Progress => {
                 self.compare_events().await?;
-                if !exceptions::answers_progress(&self.etcd.watches) {
+                if !self.etcd.watches.can_report_progress() {
                     return Ok(());
                 }
                 let answers = both!(self, |server| server.caught_up_watches().await?.progress().await);
@@ -103,15 +116,15 @@ impl Run<'_> {
     }
 
     async fn call(&mut self, node: usize, transport: Transport, method: &str, request: &Value) -> Result<()> {
-        let answers = both!(self, |server| server.call(node, transport, method, request).await);
-        let [expected, found] = answers.each_ref().map(|answer| number(&answer["header"]["revision"]));
-        let is_change = expected > self.etcd.revisions.newest();
-        self.etcd.revisions.observe(expected, is_change)?;
-        let observed = self.kvd.revisions.observe(found, is_change);
-        if method == "kv/compaction" && expected > 0 {
-            self.compacted = self.etcd.revisions.rank_of(&request["revision"]);
+        let request = self.revisions.resolve(request);
+        let answers = both!(self, |server| server.call(node, transport, method, &request).await);
+        // An error has no header.
+        let revision = number(&answers[0]["header"]["revision"]);
+        self.revisions.newest = self.revisions.newest.max(revision);
+        if method == "kv/compaction" && revision > 0 {
+            self.revisions.compacted = request["revision"].as_i64().unwrap_or(0);
         }
-        self.check(transport, method, answers).and(observed)
+        self.check(transport, method, answers)
     }
 
     async fn cancel(&mut self, id: i64) -> Result<()> {
@@ -132,19 +145,16 @@ impl Run<'_> {
             let operations: Vec<Value> = keys.iter().map(|key| json!({operation: {"key": key}})).collect();
             self.call(0, Transport::Grpc, "kv/txn", &json!({"success": operations})).await?;
         }
-        let answers = both!(self, |server| {
-            let [put, deleted] = [1, 0].map(|ago| server.revisions.change(ago));
-            server.watches.collect(put, deleted).await
-        });
+        let deleted = self.revisions.newest;
+        let answers = both!(self, |server| server.watches.collect(deleted - 1, deleted).await);
         self.check(Transport::Grpc, "events", answers).context("the events so far")
     }
 
     fn check(&mut self, transport: Transport, method: &str, mut answers: [Value; 2]) -> Result<()> {
-        for (answer, server) in answers.iter_mut().zip([&self.etcd, &self.kvd]) {
-            server.revisions.rank(answer);
+        for answer in &mut answers {
             decode_bytes(answer);
             remove_what_is_arbitrary(method, answer);
-            exceptions::remove_events_at_compaction(answer, self.compacted);
+            exceptions::remove_previous_values_at_compaction(answer, self.revisions.compacted);
         }
         let [mut expected, mut found] = answers;
         if let (Some(etcd), Some(kvd)) = (expected.as_array(), found.as_array())
@@ -180,42 +190,43 @@ fn remove_what_is_arbitrary(method: &str, answer: &mut Value) {
 
 struct Server {
     ports: Vec<Port>,
-    revisions: Revisions,
     watches: Watches,
 }
 
 impl Server {
-    /// Connects, and leaves one key, no named lease and no history.
-    async fn reset(urls: &[String]) -> Result<Self> {
+    async fn connect(urls: &[String]) -> Result<Self> {
         let ports = try_join_all(urls.iter().map(|url| Port::connect(url))).await?;
-        let mut server = Self { ports, revisions: Revisions::default(), watches: Watches::default() };
-        for id in LEASES {
-            server.call(0, Transport::Grpc, "lease/revoke", &json!({"ID": id})).await?;
-        }
-        server.succeed(0, "kv/deleterange", json!({"key": "\0", "range_end": "\0"})).await?;
-        let first = server.succeed(0, "kv/put", json!({"key": "a", "value": "first"})).await?;
-        server.revisions.observe(first, true)?;
-        server.succeed(0, "kv/compaction", json!({"revision": first})).await?;
-        Ok(server)
+        Ok(Self { ports, watches: Watches::default() })
     }
 
-    async fn call(
-        &mut self,
-        node: usize,
-        transport: Transport,
-        method: &str,
-        request: &Value,
-    ) -> Result<Value> {
+    /// Leaves one key, no named lease and no history. Returns the revision.
+    async fn reset(&self) -> Result<i64> {
+        for id in LEASES {
+            self.call(0, Transport::Grpc, "lease/revoke", &json!({"ID": id})).await?;
+        }
+        self.succeed(0, "kv/deleterange", json!({"key": "\0", "range_end": "\0"})).await?;
+        let first = self.succeed(0, "kv/put", json!({"key": "a", "value": "first"})).await?;
+        self.succeed(0, "kv/compaction", json!({"revision": first})).await?;
+        Ok(first)
+    }
+
+    async fn call(&self, node: usize, transport: Transport, method: &str, request: &Value) -> Result<Value> {
         if !method.starts_with("kv/") || request.to_string().contains("serializable") {
             self.catch_up(node).await?;
         }
-        self.ports[node % self.ports.len()].call(transport, method, self.translate(request)).await
+        self.ports[node % self.ports.len()].call(transport, method, encoded(request)).await
     }
 
-    async fn watch(&mut self, node: usize, transport: Transport, request: &Value) -> Result<Value> {
+    async fn watch(
+        &mut self,
+        node: usize,
+        transport: Transport,
+        request: &Value,
+        resolved: &Value,
+    ) -> Result<Value> {
         let node = self.watches.node().filter(|_| transport == Transport::Grpc).unwrap_or(node);
         self.catch_up(node).await?;
-        let (port, sent) = (&self.ports[node % self.ports.len()], self.translate(request));
+        let (port, sent) = (&self.ports[node % self.ports.len()], encoded(resolved));
         self.watches.create(port, node, transport, request, sent).await
     }
 
@@ -225,23 +236,21 @@ impl Server {
     }
 
     /// Waits until a node has applied all writes. A member of etcd would also answer some calls without them.
-    async fn catch_up(&mut self, node: usize) -> Result<()> {
-        let revision = self.succeed(node, "kv/range", json!({"key": "absent"})).await?;
-        self.revisions.observe(revision, false)
+    async fn catch_up(&self, node: usize) -> Result<()> {
+        self.succeed(node, "kv/range", json!({"key": "absent"})).await.map(drop)
     }
 
     /// Sends a request that is not compared, and returns the revision of the answer.
     async fn succeed(&self, node: usize, method: &str, request: Value) -> Result<i64> {
         let port = &self.ports[node % self.ports.len()];
-        let answer = port.call(Transport::Grpc, method, self.translate(&request)).await?;
+        let answer = port.call(Transport::Grpc, method, encoded(&request)).await?;
         ensure!(answer["header"].is_object(), "{method} {request}: {answer}");
         Ok(number(&answer["header"]["revision"]))
     }
+}
 
-    fn translate(&self, request: &Value) -> Value {
-        let mut request = request.clone();
-        encode_bytes(&mut request);
-        self.revisions.resolve(&mut request);
-        request
-    }
+fn encoded(request: &Value) -> Value {
+    let mut request = request.clone();
+    encode_bytes(&mut request);
+    request
 }

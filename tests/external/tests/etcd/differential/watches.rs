@@ -51,7 +51,14 @@ impl Watches {
         self.open.iter().map(|open| &open.request)
     }
 
-    /// Creates a watch, and returns the answer. `sent` is `request` with this server's revisions.
+    /// Whether a request for progress gets an answer. Without a watch, or with one that starts in the future,
+    /// it gets none.
+    pub(super) fn can_report_progress(&self) -> bool {
+        let mut shared = self.open.iter().filter(|open| open.own.is_none()).peekable();
+        shared.peek().is_some() && shared.all(|open| open.request["start_revision"] != "@future")
+    }
+
+    /// Creates a watch, and returns the answer. `sent` is `request` in the form of the API.
     pub(super) async fn create(
         &mut self,
         port: &Port,
