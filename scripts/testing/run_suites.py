@@ -66,7 +66,7 @@ def run(selections: list[Selection], verified: Verified) -> list[str]:
 def print_suites(suites: list[Suite], verified: Verified) -> None:
     for suite in suites:
         state = "failed" if verified.has_failed(suite) else "stale" if verified.is_stale(suite) else "verified"
-        print(f"{suite.name:14}" + ("always runs" if suite.always else f"{state:9}{verified.last_pass(suite).seconds:5} s"))
+        print(f"{suite.name:18}" + ("always runs" if suite.always else f"{state:9}{verified.last_pass(suite).seconds:5} s"))
 
 
 def main() -> None:

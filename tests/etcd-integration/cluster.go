@@ -5,39 +5,35 @@ package integration
 import (
 	"context"
 	"crypto/tls"
-	"math/rand"
 	"strings"
-	"testing"
 	"time"
 
-	"go.etcd.io/etcd/clientv3"
-	"go.etcd.io/etcd/etcdserver/api/v3election/v3electionpb"
-	"go.etcd.io/etcd/etcdserver/api/v3lock/v3lockpb"
-	"go.etcd.io/etcd/etcdserver/api/v3rpc"
-	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
-	"go.etcd.io/etcd/pkg/transport"
-	"go.etcd.io/etcd/pkg/types"
-	"go.uber.org/zap"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/testutil"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 )
 
 const (
-	RequestWaitTimeout = 4 * time.Second
+	RequestWaitTimeout = 5 * time.Second
 	requestTimeout     = 20 * time.Second
 	tickDuration       = 50 * time.Millisecond
 	electionTicks      = 10
-	defaultTokenJWT    = "jwt,sign-method=RS256,ttl=1s,pub-key=fixtures/server.crt,priv-key=fixtures/server.key.insecure"
 )
 
 var (
-	testTLSInfo          = certificate("fixtures", "server")
-	testTLSInfoIP        = certificate("fixtures", "server-ip")
+	TestTLSInfo          = certificate("../fixtures", "server")
+	testTLSInfoIP        = certificate("../fixtures", "server-ip")
 	testTLSInfoExpired   = certificate("fixtures-expired", "server")
 	testTLSInfoExpiredIP = certificate("fixtures-expired", "server-ip")
 
-	quiet = zap.Config{Level: zap.NewAtomicLevelAt(zap.FatalLevel), Encoding: "json"}
+	defaultTokenJWT = "jwt,sign-method=RS256,ttl=2s,pub-key=" + TestTLSInfo.CertFile + ",priv-key=" + TestTLSInfo.KeyFile
 )
 
 func certificate(folder, name string) transport.TLSInfo {
+	folder = MustAbsPath(folder)
 	stem := folder + "/" + name
 	return transport.TLSInfo{
 		CertFile: stem + ".crt", KeyFile: stem + ".key.insecure", TrustedCAFile: folder + "/ca.crt", ClientCertAuth: true,
@@ -52,10 +48,11 @@ type ClusterConfig struct {
 	QuotaBackendBytes                                        int64
 	SnapshotCount                                            uint64
 	GRPCKeepAliveMinTime, WatchProgressNotifyInterval        time.Duration
-	SkipCreatingClient, UseIP, EnableLeaseCheckpoint         bool
+	SkipCreatingClient, UseIP, UseBridge                     bool
+	EnableLeaseCheckpoint                                    bool
 
 	// These reach no server.
-	UseGRPC, LeaseCheckpointPersist           bool
+	UseGRPC, UseTCP, LeaseCheckpointPersist   bool
 	SnapshotCatchUpEntries                    uint64
 	LeaseCheckpointInterval, CorruptCheckTime time.Duration
 }
@@ -78,17 +75,6 @@ func (cfg *ClusterConfig) cipherSuites() string {
 	return strings.Join(names, ",")
 }
 
-type grpcAPI struct {
-	Cluster     pb.ClusterClient
-	KV          pb.KVClient
-	Lease       pb.LeaseClient
-	Watch       pb.WatchClient
-	Maintenance pb.MaintenanceClient
-	Auth        pb.AuthClient
-	Lock        v3lockpb.LockClient
-	Election    v3electionpb.ElectionClient
-}
-
 func must(err error) {
 	if err != nil {
 		panic(err)
@@ -108,7 +94,7 @@ type cluster struct {
 	Members []*member
 }
 
-func NewClusterByConfig(_ testing.TB, cfg *ClusterConfig) *cluster {
+func NewClusterByConfig(_ testutil.TB, cfg *ClusterConfig) *cluster {
 	c := &cluster{cfg: cfg}
 	for len(c.Members) < cfg.Size {
 		c.Members = append(c.Members, newMember(c))
@@ -117,12 +103,12 @@ func NewClusterByConfig(_ testing.TB, cfg *ClusterConfig) *cluster {
 	return c
 }
 
-func (c *cluster) Launch(t testing.TB) {
+func (c *cluster) Launch(t testutil.TB) {
 	for _, m := range c.Members {
 		m.spawn()
 	}
 	for _, m := range c.Members {
-		must(m.openProxy())
+		must(m.awaitPort())
 	}
 	c.waitMembers()
 	c.WaitLeader(t)
@@ -173,7 +159,7 @@ func leaders(members []*member) map[types.ID]bool {
 	return named
 }
 
-func (c *cluster) waitLeader(_ testing.TB, members []*member) (index int) {
+func (c *cluster) waitLeader(_ testutil.TB, members []*member) (index int) {
 	until("the members agree on a leader among them", func() bool {
 		named := leaders(members)
 		for index = range members {
@@ -193,8 +179,8 @@ func (c *cluster) waitNoLeader(members []*member) {
 	})
 }
 
-func (c *cluster) WaitLeader(t testing.TB) int { return c.waitLeader(t, c.Members) }
-func (c *cluster) WaitNoLeader()               { c.waitNoLeader(c.Members) }
+func (c *cluster) WaitLeader(t testutil.TB) int { return c.waitLeader(t, c.Members) }
+func (c *cluster) WaitNoLeader()                { c.waitNoLeader(c.Members) }
 
 func checkLeaderTransition(m *member, old uint64) (leader uint64) {
 	until("another member leads", func() bool {
@@ -204,7 +190,7 @@ func checkLeaderTransition(m *member, old uint64) (leader uint64) {
 	return leader
 }
 
-func clusterMustProgress(_ testing.TB, members []*member) {
+func clusterMustProgress(_ testutil.TB, members []*member) {
 	for _, m := range members {
 		until(m.Name+" takes a write", func() bool {
 			return nil == m.call(func(ctx context.Context, client *clientv3.Client) error {
@@ -215,7 +201,7 @@ func clusterMustProgress(_ testing.TB, members []*member) {
 	}
 }
 
-func WaitClientV3(_ testing.TB, kv clientv3.KV) {
+func WaitClientV3(_ testutil.TB, kv clientv3.KV) {
 	until("the client reads", func() bool {
 		ctx, cancel := context.WithTimeout(context.Background(), RequestWaitTimeout)
 		defer cancel()
@@ -224,9 +210,10 @@ func WaitClientV3(_ testing.TB, kv clientv3.KV) {
 	})
 }
 
-func (c *cluster) MustNewMember(_ testing.TB, added *clientv3.MemberAddResponse) *member {
+func (c *cluster) MustNewMember(_ testutil.TB, added *clientv3.MemberAddResponse) *member {
 	m := newMember(c)
 	m.joins, m.PeerURLs = true, types.MustNewURLs(added.Member.PeerURLs)
+	c.Members = append(c.Members, m)
 	return m
 }
 
@@ -244,10 +231,10 @@ func (c *cluster) add(asLearner bool) {
 	c.waitMembers()
 }
 
-func (c *cluster) AddMember(testing.TB)                 { c.add(false) }
-func (c *cluster) AddAndLaunchLearnerMember(testing.TB) { c.add(true) }
+func (c *cluster) AddMember(testutil.TB)                 { c.add(false) }
+func (c *cluster) AddAndLaunchLearnerMember(testutil.TB) { c.add(true) }
 
-func (c *cluster) RemoveMember(t testing.TB, id uint64) {
+func (c *cluster) RemoveMember(t testutil.TB, id uint64) {
 	for index, m := range c.Members {
 		if uint64(m.ID()) == id {
 			c.Members = append(c.Members[:index:index], c.Members[index+1:]...)
@@ -272,32 +259,7 @@ func (c *cluster) GetLearnerMembers() (learners []*pb.Member, err error) {
 	return learners, err
 }
 
-type ClusterV3 struct {
-	*cluster
-	clients []*clientv3.Client
-}
-
-func NewClusterV3(t testing.TB, cfg *ClusterConfig) *ClusterV3 {
-	c := &ClusterV3{cluster: NewClusterByConfig(t, cfg)}
-	c.Launch(t)
-	for index := 0; index < cfg.Size && !cfg.SkipCreatingClient; index++ {
-		client, err := NewClientV3(c.Members[index])
-		must(err)
-		c.clients = append(c.clients, client)
-	}
-	return c
-}
-
-func (c *ClusterV3) Client(index int) *clientv3.Client { return c.clients[index] }
-func (c *ClusterV3) RandClient() *clientv3.Client      { return c.Client(rand.Intn(len(c.clients))) }
-func (c *ClusterV3) TakeClient(index int)              { c.clients[index] = nil }
-
-func (c *ClusterV3) Terminate(t testing.TB) {
-	for _, client := range c.clients {
-		if client != nil {
-			client.Close()
-		}
-	}
+func (c *cluster) Terminate(t testutil.TB) {
 	for _, m := range c.Members {
 		m.Stop(t)
 	}

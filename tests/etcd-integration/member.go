@@ -10,16 +10,18 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
-	"testing"
 	"time"
 
-	"go.etcd.io/etcd/clientv3"
-	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
-	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
-	"go.etcd.io/etcd/pkg/transport"
-	"go.etcd.io/etcd/pkg/types"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/testutil"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 )
 
@@ -35,6 +37,8 @@ type ServerConfig struct {
 // ReqTimeout is the time after which etcd gives up on a request.
 func (ServerConfig) ReqTimeout() time.Duration { return 5*time.Second + 2*electionTicks*tickDuration }
 
+func (c ServerConfig) BackendPath() string { return c.DataDir + "/member/snap/db" }
+
 type member struct {
 	ServerConfig
 	ClientTLSInfo *transport.TLSInfo
@@ -49,11 +53,17 @@ type member struct {
 	id     types.ID
 	child  *os.Process
 	exited chan struct{}
-	proxy  *bridge
+	// Where the clients of the test connect: to the member, or to its bridge.
+	grpcURL string
+	proxy   *bridge
 }
 
 // Each test has a network namespace, so ports need only differ within it.
-const firstPort = 3001
+const (
+	firstPort        = 3001
+	peerPortOffset   = 1000
+	bridgePortOffset = 2000
+)
 
 var lastPort = firstPort - 1
 
@@ -62,20 +72,28 @@ func newMember(c *cluster) *member {
 	m := &member{cluster: c, port: lastPort, ClientTLSInfo: c.cfg.ClientTLS}
 	m.s, m.Name = m, fmt.Sprint("m", m.port)
 	m.DataDir = os.TempDir() + "/" + m.Name
-	m.ClientURLs, m.PeerURLs = localURL(c.cfg.ClientTLS, m.port), localURL(c.cfg.PeerTLS, m.port+1000)
+	m.ClientURLs, m.PeerURLs = localURL(c.cfg.ClientTLS, m.port), localURL(c.cfg.PeerTLS, m.port+peerPortOffset)
 	m.QuotaBackendBytes, m.ElectionTicks = c.cfg.QuotaBackendBytes, electionTicks
+	host, port := "localhost", m.port
+	if c.cfg.UseIP {
+		host = "127.0.0.1"
+	}
+	if c.cfg.UseBridge {
+		port += bridgePortOffset
+	}
+	m.grpcURL = fmt.Sprintf("%s://%s:%d", scheme(c.cfg.ClientTLS), host, port)
 	return m
 }
 
-func secured(scheme string, tls *transport.TLSInfo) string {
+func scheme(tls *transport.TLSInfo) string {
 	if tls != nil {
-		return scheme + "s"
+		return "https"
 	}
-	return scheme
+	return "http"
 }
 
 func localURL(tls *transport.TLSInfo, port int) types.URLs {
-	return types.MustNewURLs([]string{fmt.Sprintf("%s://127.0.0.1:%d", secured("http", tls), port)})
+	return types.MustNewURLs([]string{fmt.Sprintf("%s://127.0.0.1:%d", scheme(tls), port)})
 }
 
 func (m *member) flags() (flags []string) {
@@ -116,7 +134,7 @@ func (m *member) flags() (flags []string) {
 }
 
 func (m *member) spawn() {
-	log, err := os.OpenFile(m.DataDir+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(os.Getenv("LOGS")+"/"+m.Name+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(err)
 	defer log.Close()
 	command := exec.Command(os.Getenv("SERVER"), m.flags()...)
@@ -131,11 +149,11 @@ func (m *member) spawn() {
 	}()
 }
 
-// Clients connect through etcd's bridge, with which the tests drop and stall connections.
-func (m *member) openProxy() (err error) {
+// awaitPort waits until the member listens, and then opens etcd's bridge, with which tests drop and stall connections.
+func (m *member) awaitPort() (err error) {
 	until(m.Name+" listens", func() bool {
 		var connection net.Conn
-		if connection, err = net.Dial("tcp", m.ClientURLs[0].Host); err == nil {
+		if connection, err = m.Dial(); err == nil {
 			connection.Close()
 		}
 		return err == nil || !m.runs()
@@ -143,16 +161,16 @@ func (m *member) openProxy() (err error) {
 	if err != nil {
 		return fmt.Errorf("%s has exited", m.Name)
 	}
-	m.proxy, err = newBridge(m.address())
+	if !m.cluster.cfg.UseBridge {
+		return nil
+	}
+	listener, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", m.port+bridgePortOffset))
+	must(err)
+	m.proxy, err = newBridge(m, listener)
 	return err
 }
 
-func (m *member) address() string {
-	if m.cluster.cfg.UseIP {
-		return m.ClientURLs[0].Host
-	}
-	return fmt.Sprint("localhost:", m.port)
-}
+func (m *member) Dial() (net.Conn, error) { return net.Dial("tcp", m.ClientURLs[0].Host) }
 
 func (m *member) runs() bool {
 	select {
@@ -165,20 +183,22 @@ func (m *member) runs() bool {
 
 func (m *member) Launch() error {
 	m.spawn()
-	return m.openProxy()
+	return m.awaitPort()
 }
 
-func (m *member) Stop(testing.TB) {
+func (m *member) Stop(testutil.TB) {
 	if m.proxy != nil {
 		m.proxy.Close()
 		m.proxy = nil
 	}
-	m.child.Kill()
-	<-m.exited
+	if m.child != nil {
+		m.child.Kill()
+		<-m.exited
+	}
 }
 
 // Restart also waits for a leader if there can be one: tests expect that of a server that starts in milliseconds.
-func (m *member) Restart(t testing.TB) error {
+func (m *member) Restart(t testutil.TB) error {
 	err := m.Launch()
 	if err == nil && 2*len(running(m.cluster.Members)) > len(m.cluster.Members) && len(cuts) == 0 {
 		m.WaitOK(t)
@@ -186,21 +206,16 @@ func (m *member) Restart(t testing.TB) error {
 	return err
 }
 
-func (m *member) GRPCAddr() string {
-	return secured("unix", m.cluster.cfg.ClientTLS) + "://" + m.address() + "0"
-}
-
-func (m *member) Terminate(t testing.TB)         { m.Stop(t) }
+func (m *member) GRPCURL() string                { return m.grpcURL }
+func (m *member) URL() string                    { return m.ClientURLs[0].String() }
+func (m *member) Bridge() *bridge                { return m.proxy }
+func (m *member) Close()                         { m.Stop(nil) }
+func (m *member) Terminate(t testutil.TB)        { m.Stop(t) }
 func (m *member) StopNotify() <-chan struct{}    { return m.exited }
 func (m *member) ElectionTimeout() time.Duration { return electionTicks * tickDuration }
-func (m *member) DropConnections()               { m.proxy.Reset() }
-func (m *member) PauseConnections()              { m.proxy.Pause() }
-func (m *member) UnpauseConnections()            { m.proxy.Unpause() }
-func (m *member) Blackhole()                     { m.proxy.Blackhole() }
-func (m *member) Unblackhole()                   { m.proxy.Unblackhole() }
-func (m *member) WaitStarted(t testing.TB)       { m.WaitOK(t) }
+func (m *member) WaitStarted(t testutil.TB)      { m.WaitOK(t) }
 
-func (m *member) WaitOK(testing.TB) {
+func (m *member) WaitOK(testutil.TB) {
 	until(m.Name+" has a leader", func() bool {
 		leader, err := m.askLeader()
 		// Where the status needs a login, a refusal shows that the member serves.
@@ -222,7 +237,7 @@ func (m *member) ID() types.ID {
 
 // call runs a request of the fixture on a connection of its own, past the bridge.
 func (m *member) call(request func(context.Context, *clientv3.Client) error) error {
-	config := clientv3.Config{Endpoints: m.ClientURLs.StringSlice(), LogConfig: &quiet}
+	config := clientv3.Config{Endpoints: m.ClientURLs.StringSlice(), Logger: zap.NewNop()}
 	if info := m.cluster.cfg.ClientTLS; info != nil {
 		var err error
 		if config.TLS, err = info.ClientConfig(); err != nil {
@@ -270,28 +285,23 @@ func (m *member) TransferLeadership() error {
 	return m.Launch()
 }
 
-func (m *member) Metric(name string) (string, error) {
+// Only a server inside the test can answer these two.
+func (m *member) FirstCommitInTermNotify() <-chan struct{} { panic("the server is a process") }
+func (m *member) AppliedIndex() uint64                     { panic("the server is a process") }
+
+// Metric returns the value of the first series with this prefix and these labels, or "".
+func (m *member) Metric(name string, labels ...string) (string, error) {
 	response, err := http.Get(m.ClientURLs.String() + "/metrics")
 	if err != nil {
 		return "", err
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
-	if _, rest, found := strings.Cut(string(text), "\n"+name); found {
-		return strings.Fields(name + rest)[1], err
-	}
-	return "", err
-}
-
-func NewClientV3(m *member) (client *clientv3.Client, err error) {
-	config := clientv3.Config{Endpoints: []string{m.GRPCAddr()}, DialTimeout: 5 * time.Second}
-	config.DialOptions = append(m.DialOptions, grpc.WithBlock())
-	config.MaxCallSendMsgSize = m.cluster.cfg.ClientMaxCallSendMsgSize
-	config.MaxCallRecvMsgSize = m.cluster.cfg.ClientMaxCallRecvMsgSize
-	if m.ClientTLSInfo != nil {
-		if config.TLS, err = m.ClientTLSInfo.ClientConfig(); err != nil {
-			return nil, err
+	for _, line := range strings.Split(string(text), "\n") {
+		isMissing := func(label string) bool { return !strings.Contains(line, label) }
+		if strings.HasPrefix(line, name) && !slices.ContainsFunc(labels, isMissing) {
+			return line[strings.LastIndex(line, " ")+1:], err
 		}
 	}
-	return clientv3.New(config)
+	return "", err
 }

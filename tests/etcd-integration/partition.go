@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
-	"testing"
+
+	"go.etcd.io/etcd/client/pkg/v3/testutil"
 )
 
 // The connections from the first member to the peer port of the second lose all packets.
 var cuts = map[[2]*member]bool{}
 
-func (m *member) InjectPartition(_ testing.TB, others ...*member) {
+func (m *member) InjectPartition(_ testutil.TB, others ...*member) {
 	for _, other := range others {
 		if other != m {
 			cuts[[2]*member{m, other}], cuts[[2]*member{other, m}] = true, true
@@ -21,7 +22,7 @@ func (m *member) InjectPartition(_ testing.TB, others ...*member) {
 	applyCuts()
 }
 
-func (m *member) RecoverPartition(_ testing.TB, others ...*member) {
+func (m *member) RecoverPartition(_ testutil.TB, others ...*member) {
 	for _, other := range others {
 		delete(cuts, [2]*member{m, other})
 		delete(cuts, [2]*member{other, m})
