@@ -1,4 +1,4 @@
-//! Malformed and oversized requests, and clients that take too much. The texts are those of etcd 3.4.23.
+//! Malformed and oversized requests, and clients that take too much. The texts are etcd's.
 
 use futures::future::{join_all, try_join_all};
 use quorumkv_etcd::grpc;

@@ -1,4 +1,4 @@
-//! The JSON gateway. Statuses and shapes are those that etcd 3.4.23 answers with.
+//! The JSON gateway. Statuses and shapes are etcd's.
 
 use quorumkv_etcd::messages::PutRequest;
 use serde_json::{Value, json};
