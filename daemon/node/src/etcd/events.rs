@@ -41,14 +41,17 @@ struct HubFeed {
 impl HubEvents {
     /// As in etcd, only a client that requires a leader is sent away for the lack of one. Many others never resume.
     async fn ending_outage(&self, requires_leader: bool) -> Outage {
+        let mut was_stale = false;
         loop {
             let outage = self.hub.outage(requires_leader).await;
-            match outage {
-                // If this lasts, the node becomes leaderless, which is the error that clients look for.
-                Outage::Node(Unavailable::CutOff) => {}
-                Outage::Stale if !requires_leader => {}
-                _ => return outage,
+            // A node that has lost its majority or its leader soon becomes leaderless, which is the error that clients
+            // look for. A deposed leader may be stale a moment before it knows that it has none.
+            let is_stale = outage == Outage::Stale && requires_leader && self.node.topology.has_leader();
+            if (is_stale && was_stale) || !matches!(outage, Outage::Node(Unavailable::CutOff) | Outage::Stale)
+            {
+                return outage;
             }
+            was_stale = is_stale;
             sleep(OUTAGE_CHECK).await;
         }
     }

@@ -41,8 +41,8 @@ async fn malformed_calls_fail_alone() {
         check(path, &[], b"\0\xff\xff\xff\xff", Code::ResourceExhausted, too_long).await;
     }
     check(RANGE, &[], b"", Code::Unknown, "EOF").await;
-    let gzip = "grpc: Decompressor is not installed for grpc-encoding \"gzip\"";
-    check(RANGE, &[("grpc-encoding", "gzip")], &get, Code::Unimplemented, gzip).await;
+    let zstd = "grpc: Decompressor is not installed for grpc-encoding \"zstd\"";
+    check(RANGE, &[("grpc-encoding", "zstd")], &get, Code::Unimplemented, zstd).await;
     check(RANGE, &[("grpc-timeout", "x")], &get, Code::Internal, "malformed grpc-timeout").await;
     let unknown = "unknown method Nope for service etcdserverpb.KV";
     check("/etcdserverpb.KV/Nope", &[], &get, Code::Unimplemented, unknown).await;

@@ -18,7 +18,7 @@ use quorumkv_protocol::watch as native;
 use quorumkv_protocol::{Rejection, Version};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
-use tokio::time::{MissedTickBehavior, interval_at, timeout_at};
+use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout_at};
 
 use self::answers::Events;
 use self::watches::{Watches, span_of};
@@ -37,6 +37,9 @@ const MAX_REQUESTS: usize = 256;
 
 /// How long a create waits for its barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause before a barrier that has failed is tried again.
+const BARRIER_PAUSE: Duration = Duration::from_millis(100);
 
 /// The number of watches that are served before the node's other tasks get their turn. One batch can concern a million.
 const WATCHES_PER_TURN: usize = 256;
@@ -112,7 +115,7 @@ impl Service {
         let (sender, queue) = mpsc::channel(1);
         let receiver = async {
             while let Ok(place) = sender.reserve().await {
-                place.send(self.watch_requests(requests).await?);
+                place.send(self.watch_requests(call, requests).await?);
             }
             Ok(())
         };
@@ -132,6 +135,7 @@ impl Service {
     /// start nor whether that is compacted depends on this node's lag.
     async fn watch_requests(
         &self,
+        call: &Call,
         requests: &mut Requests<WatchRequest>,
     ) -> Result<Vec<RequestUnion>, Status> {
         let Some(first) = requests.next().await? else { return std::future::pending().await };
@@ -142,8 +146,12 @@ impl Service {
             batch.extend(request.request_union);
         }
         if batch.iter().any(|request| matches!(request, RequestUnion::CreateRequest(_))) {
-            // Without a majority, the watch begins with what this node has, as it always does in etcd.
-            let _ = self.store.barrier(Instant::now() + BARRIER_TIMEOUT).await;
+            // Without a majority, the watch begins with what this node has, as it always does in etcd. A client
+            // that requires a leader waits for one, or for the end of its stream.
+            while self.store.barrier(Instant::now() + BARRIER_TIMEOUT).await.is_err() && call.requires_leader
+            {
+                sleep(BARRIER_PAUSE).await;
+            }
         }
         Ok(batch)
     }

@@ -7,25 +7,11 @@
 //! | an unknown `sort_order` or `sort_target` | ignored, or a crash | `invalid sort option` |
 //! | a transaction with a failing range before a failing put | the put's error | the range's |
 //!
-//! In two cases kvd differs from every etcd: it changes an [overlooked duplicate] at most once in a revision,
-//! and it has the [previous values] of the events at the compaction mark.
+//! In one case kvd differs from every etcd: it changes an [overlooked duplicate] at most once in a revision.
 //!
-//! [previous values]: remove_previous_values_at_compaction
 //! [overlooked duplicate]: has_overlooked_duplicate
 
 use serde_json::Value;
-
-use super::step::{for_each_field, number};
-
-/// etcd reads the previous value of an event at the revision before it, which is compacted. kvd still has it.
-pub(super) fn remove_previous_values_at_compaction(answer: &mut Value, compacted: i64) {
-    for_each_field(answer, &mut |name, field| {
-        let ("events", Value::Array(events)) = (name, field) else { return };
-        for event in events.iter_mut().filter(|event| number(&event["kv"]["mod_revision"]) == compacted) {
-            event.as_object_mut().and_then(|fields| fields.remove("prev_kv"));
-        }
-    });
-}
 
 /// Whether one path of a transaction puts and deletes a key in a way that etcd's check for duplicates misses:
 /// the deleted range has no end, or both are in nested transactions and the delete is in the later one.

@@ -154,7 +154,6 @@ impl Run<'_> {
         for answer in &mut answers {
             decode_bytes(answer);
             remove_what_is_arbitrary(method, answer);
-            exceptions::remove_previous_values_at_compaction(answer, self.revisions.compacted);
         }
         let [mut expected, mut found] = answers;
         if let (Some(etcd), Some(kvd)) = (expected.as_array(), found.as_array())
