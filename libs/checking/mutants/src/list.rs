@@ -100,8 +100,6 @@ mutants! {
     UnchangedTakesVersion,
     /// A leader continues from the version of its state, without its unapplied entries.
     VersionFromAppliedOnly,
-    /// A new cluster's first leader logs the writes that wait for it before it begins to count versions.
-    FirstWritePrecedesUpgrade,
     /// A sample names the version of an unapplied entry in the place of its index.
     SampleNamesVersion,
     /// The horizon stops at the version of an evicted result, although its entry may not have raised that.
@@ -542,6 +540,8 @@ mutants! {
     // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
     /// The check of a lease's keys stays valid after another key was attached.
     LeaseCheckKept,
+    /// A new cluster's first leader logs the writes that wait for it before it begins to count versions.
+    FirstWritePrecedesUpgrade,
     /// A chunk that is still on its way is sent again.
     SlowChunksRepeated,
     /// An append that is still on its way is sent again.

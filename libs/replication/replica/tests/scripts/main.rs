@@ -229,6 +229,22 @@ fn the_deliberate_bugs_of_restarts_expose_a_value_that_was_never_committed() {
     }
 }
 
+#[cfg(debug_assertions)]
+#[test]
+fn writes_that_wait_for_the_first_leader_use_up_no_version_without_a_change() {
+    use quorumkv_mutants::{Mutant, switch_for_this_thread};
+
+    let first_put_has_version_two = |bug| {
+        switch_for_this_thread(bug);
+        let mut cluster = Cluster::counting(3);
+        let commands = "lead 1 1; delete 1 absent; write 1 k=v; run 0ms 1 2 3";
+        let effects: Vec<_> = commands.split(';').flat_map(|command| run(&mut cluster, command)).collect();
+        let answer = effects.iter().find(|effect| effect.contains("answers t2")).expect("an answer");
+        answer.contains("written at 2")
+    };
+    assert_eq!([None, Some(Mutant::FirstWritePrecedesUpgrade)].map(first_put_has_version_two), [true, false]);
+}
+
 /// A source of 0.3.0 sends its snapshot although it has followed a later leader since the request.
 #[cfg(debug_assertions)]
 #[test]

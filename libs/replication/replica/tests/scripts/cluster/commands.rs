@@ -8,6 +8,7 @@ use quorumkv_protocol::access::{
 };
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
+use quorumkv_protocol::hello::COUNTED_VERSIONS;
 use quorumkv_protocol::history::TRANSACTIONS;
 use quorumkv_protocol::lease::LeaseQuery;
 use quorumkv_protocol::range::Span;
@@ -27,6 +28,15 @@ impl Cluster {
             Self::begin(count, Settings { lease_checkpoint, lease_keys_per_entry: 2, ..settings(None) });
         for id in cluster.members() {
             cluster.speak(id, TRANSACTIONS);
+        }
+        cluster
+    }
+
+    /// A cluster whose nodes can all count versions.
+    pub(crate) fn counting(count: u64) -> Self {
+        let mut cluster = Self::begin(count, Settings { protocol: COUNTED_VERSIONS, ..settings(None) });
+        for id in cluster.members() {
+            cluster.speak(id, COUNTED_VERSIONS);
         }
         cluster
     }
