@@ -40,8 +40,8 @@ pub enum Outcome {
     Rejected(Rejection),
 }
 
-/// The branches that a transaction took: bit *n* is set if the *n*-th condition that it reached held. Of a
-/// [large transaction](crate::command::Command::LargeTransaction), it has only the first 64 conditions.
+/// The branches that a transaction took: bit *n* is set if the *n*-th condition that it reached held. If a
+/// transaction [has too many](crate::transaction::Transaction::exceeds_path), it is 1 if a key has changed, and else 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Path(pub u64);

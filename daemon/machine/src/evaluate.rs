@@ -217,7 +217,8 @@ impl<S: StateView> Evaluation<'_, S> {
             return Err(Rejection::LimitExceeded(Limit::TestedKeys).into());
         }
         self.check_size(bounds)?;
-        Ok(path)
+        // The node that answers decides the conditions again, and the version alone does not tell it on which state.
+        Ok(if transaction.exceeds_path() { Path((!self.mutation.effects.is_empty()).into()) } else { path })
     }
 
     fn compact(&mut self, version: Version) -> Result<(), Rejection> {

@@ -29,6 +29,14 @@ impl Transaction {
         applied(Limit::Conditions).check(longest_path(&self.steps, 0, applied(Limit::Nesting))?)
     }
 
+    /// Whether a [large transaction](crate::command::Command::LargeTransaction) can reach more conditions than a
+    /// [`Path`](super::Path) records.
+    #[must_use]
+    pub fn exceeds_path(&self) -> bool {
+        let exceeds = |conditions| Limit::Conditions.check(conditions).is_err();
+        exceeds(self.steps.len()) && longest_path(&self.steps, 0, Limit::LargeNesting).is_ok_and(exceeds)
+    }
+
     fn check_duplicates(&self) -> Result<(), Rejection> {
         let key_of = |(index, step): (usize, &Step)| Some((step.put_key()?.clone(), index));
         let is_write = |step: &&Step| step.put_key().is_some() || matches!(step, Step::Delete { .. });

@@ -178,6 +178,12 @@ async fn many_conditions(client: &Client) -> Result<()> {
     assert_eq!(summary(&batch), format!("true[{}]", expected.collect::<Vec<_>>().join(", ")));
     assert_eq!(client.call(RangeRequest::prefix("job/")).await?.count, 100);
 
+    // A repetition changes nothing, and so has the same revision, but it has seen the keys of that revision.
+    let again =
+        client.call(then((0..100).map(|number| RequestOp::from(create(number))).collect::<Vec<_>>())).await?;
+    assert_eq!(summary(&again), format!("true[{}]", ["false[]"; 100].join(", ")));
+    assert_eq!(revision(again.header.as_ref()), revision(batch.header.as_ref()));
+
     let chain = (0..40).fold(then([set("deep")]), |inner, _| otherwise([], [inner.into()]));
     assert_eq!(summary(&client.call(chain).await?), "false[".repeat(40) + "true[put()]" + &"]".repeat(40));
     Ok(())

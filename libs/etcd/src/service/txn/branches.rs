@@ -1,7 +1,7 @@
 //! The branches that a logged transaction has taken.
 //!
-//! Its entry records the first 64 conditions. All comparisons see the keys before the transaction, so the node that
-//! responds decides any further ones again, from its history.
+//! Its entry has room for 64 conditions. All comparisons see the keys before the transaction, so the node that responds
+//! can decide those of a longer one again, from its history.
 
 use quorumkv_protocol::transaction::Path;
 
@@ -10,43 +10,30 @@ use crate::messages::TxnRequest;
 use crate::messages::request_op::Request;
 use crate::status::Status;
 
-/// The conditions that a [`Path`] records.
-const LOGGED: u32 = u64::BITS;
-
 /// Whether each condition that was reached has held.
 #[derive(Clone, Debug)]
-pub(super) struct Branches {
-    logged: Path,
-    further: Vec<bool>,
+pub(super) enum Branches {
+    Logged(Path),
+    Replayed(Vec<bool>),
 }
 
 impl Branches {
-    /// `None` if the transaction has reached more conditions than its path records.
-    pub(super) fn logged(request: &TxnRequest, path: Path) -> Option<Self> {
-        Self::replayed(request, path, |_| Err(Status::OUTCOME_UNKNOWN)).ok()
-    }
-
-    /// `holds` decides the conditions that the path does not record.
+    /// `holds` decides each condition that is reached.
     pub(super) fn replayed(
         request: &TxnRequest,
-        path: Path,
         holds: impl Fn(&TxnRequest) -> Result<bool, Status>,
     ) -> Result<Self, Status> {
-        let (mut reached, mut further) = (0, Vec::new());
-        walk(request, &mut |condition| {
-            reached += 1;
-            if reached <= LOGGED {
-                return Ok(path.held(reached - 1));
-            }
-            holds(condition).inspect(|&held| further.push(held))
-        })?;
-        Ok(Self { logged: path, further })
+        let mut decided = Vec::new();
+        walk(request, &mut |condition| holds(condition).inspect(|&held| decided.push(held)))?;
+        Ok(Self::Replayed(decided))
     }
 
     /// Decides the transactions that are reached, in order, as the leader did.
     pub(super) fn follow(&self) -> impl FnMut(&TxnRequest) -> bool {
-        let logged = (0..LOGGED).map(|condition| self.logged.held(condition));
-        let mut conditions = logged.chain(self.further.iter().copied());
+        let mut conditions = (0..).map(move |condition: u32| match self {
+            Self::Logged(path) => path.held(condition),
+            Self::Replayed(decided) => decided[condition as usize],
+        });
         move |request| !is_condition(request) || conditions.next() == Some(true)
     }
 }

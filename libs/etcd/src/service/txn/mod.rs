@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use quorumkv_protocol::command::CommandResult;
 use quorumkv_protocol::range::Order;
-use quorumkv_protocol::transaction::Test;
+use quorumkv_protocol::transaction::{Path, Test, Transaction};
 
 use super::Service;
 use super::kv::keys::Keys;
@@ -33,8 +33,15 @@ impl Service {
             // Reads are boxed, because they would enlarge the future of every write.
             return Box::pin(self.query(call, request, cost)).await;
         }
-        let result = self.transact(call, plan::steps(&request)).await?;
-        self.respond(call, request, &result).await
+        let transaction = Transaction { steps: plan::steps(&request) };
+        let is_replayed = transaction.exceeds_path();
+        let result = self.transact(call, transaction.steps).await?;
+        let branches = if is_replayed {
+            Box::pin(self.replay_branches(call, request.clone(), &result)).await?
+        } else {
+            Branches::Logged(result.path)
+        };
+        self.respond(call, request, branches, &result).await
     }
 
     async fn query(&self, call: &Call, request: TxnRequest, cost: Cost) -> Result<TxnResponse, Status> {
@@ -57,13 +64,9 @@ impl Service {
         &self,
         call: &Call,
         request: TxnRequest,
-        result: &CommandResult,
+        branches: Branches,
+        &CommandResult { version, deleted, .. }: &CommandResult,
     ) -> Result<TxnResponse, Status> {
-        let &CommandResult { version, path, deleted, .. } = result;
-        let branches = match Branches::logged(&request, path) {
-            Some(branches) => branches,
-            None => Box::pin(self.replay_branches(call, request.clone(), result)).await?,
-        };
         let mut summary = PathSummary::default();
         summary.add(&request, &mut branches.follow());
         let (cost, deleted_by_each) = summary.reads(deleted);
@@ -91,9 +94,10 @@ impl Service {
         request: TxnRequest,
         result: &CommandResult,
     ) -> Result<Branches, Status> {
-        let path = result.path;
-        let replay = self.read_before(call, result.version, Cost::RANGE, move |view, _| {
-            Branches::replayed(&request, path, |condition| all_hold(condition, view))
+        let is_change = result.path != Path(0);
+        let next = if is_change { result.version } else { result.version.next() };
+        let replay = self.read_before(call, next, Cost::RANGE, move |view, _| {
+            Branches::replayed(&request, |condition| all_hold(condition, view))
         });
         replay.await
     }

@@ -21,7 +21,7 @@ fn list(success: Vec<RequestOp>) -> TxnRequest {
 
 fn cost(request: &TxnRequest, path: u64, deleted: u32) -> Cost {
     let mut summary = PathSummary::default();
-    summary.add(request, &mut Branches::logged(request, Path(path)).unwrap().follow());
+    summary.add(request, &mut Branches::Logged(Path(path)).follow());
     summary.reads(deleted).0
 }
 
@@ -90,14 +90,13 @@ fn comparisons_are_signed() {
 }
 
 #[test]
-fn conditions_beyond_the_logged_path_are_decided_again() {
+fn conditions_that_do_not_fit_a_path_are_decided_again() {
     let condition =
         |number| TxnRequest { compare: vec![Compare::mod_revision("a", number)], ..TxnRequest::default() };
     let batch = |count| list((0..count).map(|number| condition(number).into()).collect());
-    assert!(
-        Branches::logged(&batch(64), Path(1)).is_some() && Branches::logged(&batch(65), Path(1)).is_none()
-    );
-    let branches = Branches::replayed(&batch(100), Path(1), |request| Ok(*request == condition(70))).unwrap();
+    let exceeds_path = |count| Transaction { steps: plan::steps(&batch(count)) }.exceeds_path();
+    assert_eq!([64, 65].map(exceeds_path), [false, true]);
+    let branches = Branches::replayed(&batch(100), |request| Ok(*request == condition(70))).unwrap();
     let mut follow = branches.follow();
-    assert_eq!((0..100).filter(|&number| follow(&condition(number))).collect::<Vec<_>>(), [0, 70]);
+    assert_eq!((0..100).filter(|&number| follow(&condition(number))).collect::<Vec<_>>(), [70]);
 }
