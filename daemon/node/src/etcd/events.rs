@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use kvd_watch::Output;
 use quorumkv_etcd::status::Status;
-use quorumkv_etcd::store::{self, Events, Pending, Store};
+use quorumkv_etcd::store::{self, Events, Pending, Skip, Store};
 use quorumkv_protocol::range::Span;
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
@@ -62,14 +62,14 @@ impl Events for HubEvents {
         Box::new(HubFeed { node: Arc::clone(&self.node), feed: Feed::open(&self.hub) })
     }
 
-    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Version>> {
+    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Skip>> {
         let (node, is_key, (done, result)) =
             (Arc::clone(&self.node), matches!(span, Span::Key(_)), oneshot::channel());
         let check = move || {
             let view = node.state().reader();
-            let may_skip = checked(&node, view.database(), view.may_skip_to_mark(&span, after));
+            let puts = checked(&node, view.database(), view.skip_to_mark(&span, after));
             let before_mark = view.settings().compacted.previous();
-            let _ = done.send(may_skip.map(|may_skip| may_skip.then_some(before_mark)));
+            let _ = done.send(puts.map(|puts| puts.map(|puts| Skip { puts, after: before_mark })));
         };
         Box::pin(async move {
             if after.next().get() < self.store.late_mark.load(Relaxed) {

@@ -15,7 +15,7 @@ use kvd_machine::KeyView;
 use quorumkv_protocol::Version;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::mutation::{Control, Effect, Entry};
-use quorumkv_protocol::range::{Order, Projection, Span};
+use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
 
 use self::intervals::Intervals;
 use crate::format::{Malformed, take};
@@ -44,32 +44,36 @@ impl State {
 }
 
 impl View {
-    /// Whether a watch of a span that begins after a compacted version may begin at the compaction mark instead: no
-    /// client has asked for that compaction, and no key of the span has changed in between. In doubt, it may not.
+    /// The events that a watch of a span gets before it continues at the compaction mark, if it begins after a compacted
+    /// version. They are the puts of its first version: clientv3 resumes a watch without events at the version that it
+    /// was created with. `None` if a client has asked for the compaction, or if other changes may have been lost.
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub fn may_skip_to_mark(&self, span: &Span, after: Version) -> Result<bool, ReadError> {
-        let Some(mark) = self.history_start() else { return Ok(false) };
+    pub fn skip_to_mark(&self, span: &Span, after: Version) -> Result<Option<Vec<KeyValue>>, ReadError> {
+        let Some(mark) = self.history_start() else { return Ok(None) };
         // The summary may be of a later entry than this view. It then has more deletes, never fewer.
         let may_have_deleted = match &*self.store().deletions() {
             Some(Deletions { requested, known_after, intervals }) if after.next() >= *requested => {
                 after < *known_after || intervals.has_compacted(span, after)
             }
-            _ => return Ok(false),
+            _ => return Ok(None),
         };
         if may_have_deleted && !matches!(span, Span::Key(_)) {
-            return Ok(false);
+            return Ok(None);
         }
-        let keys = if mark > self.version() { Ok(self.clone()) } else { self.before(mark) };
-        let Ok(keys) = keys else { return Ok(false) };
-        let (mut has_keys, mut has_put) = (false, false);
+        let Ok(keys) = self.before(mark) else { return Ok(None) };
+        let (mut has_keys, mut has_lost, mut first) = (false, false, Vec::new());
         KeyView::scan(&keys, span, Order::Ascending, Projection::Keys, &mut |item| {
-            (has_keys, has_put) = (true, item.version > after);
-            if has_put { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            (has_keys, has_lost) = (true, item.version > after.next());
+            first.extend((item.version == after.next()).then_some(item.key));
+            if has_lost { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         // A single key that has its old row was not deleted either.
-        Ok(!has_put && (has_keys || !may_have_deleted))
+        if has_lost || (may_have_deleted && !has_keys) {
+            return Ok(None);
+        }
+        first.iter().map(|key| keys.item(key, Projection::Values)).collect()
     }
 }
 

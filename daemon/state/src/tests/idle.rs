@@ -1,5 +1,6 @@
 //! Which watches may skip the compacted history.
 
+use bytes::Bytes;
 use quorumkv_protocol::history::{ClusterSettings, Retention};
 use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation, Outcome};
 use quorumkv_protocol::range::Span;
@@ -34,8 +35,13 @@ fn configure(state: &State, protocol: u16, mark: u64, is_requested: bool) {
 
 /// The answers for the key, and for the keys with that prefix.
 fn may_skip(state: &State, key: &'static str, after: u64) -> [bool; 2] {
-    let may_skip = |span| state.reader().may_skip_to_mark(&span, Version::new(after)).expect("read");
-    [Span::key(key), Span::prefix(key)].map(may_skip)
+    [Span::key(key), Span::prefix(key)].map(|span| first_values(state, &span, after) == Some(Vec::new()))
+}
+
+/// The values of the events that precede the skip.
+fn first_values(state: &State, span: &Span, after: u64) -> Option<Vec<Bytes>> {
+    let puts = state.reader().skip_to_mark(span, Version::new(after)).expect("read");
+    puts.map(|puts| puts.into_iter().map(|item| item.value).collect())
 }
 
 #[test]
@@ -62,6 +68,8 @@ fn only_unchanged_keys_skip_an_automatic_compaction_also_after_a_restart_or_a_sn
             assert_eq!(may_skip(state, key, after), [false; 2], "{key}");
         }
         assert_eq!(may_skip(state, "earlier", after - 1), [false; 2]);
+        let puts = [after - 1, after].map(|after| first_values(state, &Span::prefix("put"), after));
+        assert_eq!(puts, [None, Some(vec!["new".into()])]);
     };
     check(&state);
     state.persist().expect("persist");

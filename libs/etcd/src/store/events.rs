@@ -1,7 +1,7 @@
 //! The interface to a node's events, in the terms of the native protocol (docs/design/watches.md).
 
 use futures::future::BoxFuture;
-use quorumkv_protocol::range::Span;
+use quorumkv_protocol::range::{KeyValue, Span};
 use quorumkv_protocol::watch::{WatchFilter, WatchId, WatchResponse};
 use quorumkv_protocol::{Rejection, Version};
 
@@ -13,13 +13,21 @@ pub trait Events: Send + Sync {
     /// Opens a feed without watches. Dropping it ends them.
     fn open(&self) -> Box<dyn Feed>;
 
-    /// The revision after which a watch may begin in place of a compacted one. There is none if a client has asked for
-    /// the compaction, or if a key of the span may have changed in between.
-    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Version>>;
+    /// How a watch continues whose next revision is compacted. It cannot if a client has asked for the compaction, or
+    /// if it may lose an event.
+    fn skip_compacted(&self, span: Span, after: Version) -> Pending<'_, Option<Skip>>;
 
     /// Waits until clients have to watch at another node, and returns the status that ends their streams. The lack
     /// of a leader or a majority counts only with `requires_leader`, and is `no leader` only after seconds.
     fn outage(&self, requires_leader: bool) -> BoxFuture<'_, Status>;
+}
+
+/// How a watch passes the compacted history.
+pub struct Skip {
+    /// The keys that were put in its first revision. They are its only events in that history.
+    pub puts: Vec<KeyValue>,
+    /// The revision after which it continues.
+    pub after: Version,
 }
 
 /// The watches of one stream. They are cursors: nothing is queued for a feed that is not read.

@@ -21,7 +21,7 @@ pub use self::client_requests::ClientRequests;
 pub use self::cluster::{
     Cluster, ClusterMember, EtcdSettings, Fault, MemberChange, NodeStatus, PortTraffic, Snapshot,
 };
-pub use self::events::{Events, Feed};
+pub use self::events::{Events, Feed, Skip};
 use crate::status::Status;
 
 /// The result of a call that may wait.

@@ -311,7 +311,7 @@ impl Events for Node {
         self.feed.lock().unwrap().take().unwrap_or_else(|| Box::new(Idle))
     }
 
-    fn skip_compacted(&self, _: Span, _: Version) -> Pending<'_, Option<Version>> {
+    fn skip_compacted(&self, _: Span, _: Version) -> Pending<'_, Option<crate::store::Skip>> {
         Box::pin(async { Ok(None) })
     }
 

@@ -198,9 +198,9 @@ impl Session<'_> {
     /// Continues the watches that a compaction has passed if they lose nothing, and ends the others.
     async fn resume_passed(&mut self) -> Result<(), Status> {
         while let Some(passed) = self.watches.next_passed() {
-            let after = self.service.events.skip_compacted(passed.span.clone(), passed.after).await?;
-            let answer = self.watches.resume(&passed, after);
-            self.send(answer).await?;
+            let skip = self.service.events.skip_compacted(passed.span.clone(), passed.after).await?;
+            let answers = self.watches.resume(&passed, skip);
+            self.send(answers).await?;
         }
         Ok(())
     }

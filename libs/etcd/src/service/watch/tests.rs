@@ -15,7 +15,7 @@ use super::watches::{MAX_REVISION_BYTES, Watches};
 use crate::messages::watch_request::RequestUnion;
 use crate::messages::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchResponse};
 use crate::status::Status;
-use crate::store::{Feed, Pending};
+use crate::store::{Feed, Pending, Skip};
 
 const PRESENT: Version = Version::new(10);
 const KIB: usize = 1 << 10;
@@ -115,7 +115,8 @@ impl Stream {
     /// Continues the watch that a compaction has passed. Returns after which revision it asked, and its last answer.
     fn resume(&mut self, after: Option<u64>) -> (u64, Option<WatchResponse>) {
         let passed = self.watches.next_passed().unwrap();
-        (passed.after.get(), self.watches.resume(&passed, after.map(Version::new)))
+        let skip = after.map(|after| Skip { puts: Vec::new(), after: Version::new(after) });
+        (passed.after.get(), self.watches.resume(&passed, skip).pop())
     }
 }
 

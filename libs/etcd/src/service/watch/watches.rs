@@ -17,7 +17,7 @@ use crate::messages::watch_request::RequestUnion;
 use crate::messages::{WatchCreateRequest, WatchResponse};
 use crate::service::kv::convert::span;
 use crate::status::Status;
-use crate::store::{Feed, Pending};
+use crate::store::{Feed, Pending, Skip};
 
 /// The bytes of one revision's events, with their previous values, that a stream assembles.
 pub(super) const MAX_REVISION_BYTES: usize = 256 << 20;
@@ -221,16 +221,20 @@ impl Watches {
         })
     }
 
-    /// Continues a watch after a revision up to which it has no events. Without one, returns the answer that ends it.
-    pub(super) fn resume(&mut self, passed: &Passed, after: Option<Version>) -> Option<WatchResponse> {
-        let (id, watch) = (passed.id, self.watches.get_mut(&passed.id)?);
-        if let Some(after) = after.filter(|&after| after > watch.read) {
+    /// Continues a watch after the compacted history, and returns its events there. Without a `skip`, it returns the
+    /// answer that ends the watch.
+    pub(super) fn resume(&mut self, passed: &Passed, skip: Option<Skip>) -> Vec<WatchResponse> {
+        let id = passed.id;
+        let Some(watch) = self.watches.get_mut(&id) else { return Vec::new() };
+        if let Some(Skip { puts, after }) = skip.filter(|skip| skip.after > watch.read) {
             watch.read = after;
+            let event = |item| native::Event { kind: EventKind::Put, item, previous: None };
+            let events = Vec::from_iter(puts.into_iter().filter(|_| watch.wants_puts).map(event));
             match self.feed.create(native_id(id), &watch.filter, Some(after)) {
-                Ok(_) => return None,
+                Ok(_) => return watch.form.answer(&events, Version::ZERO),
                 Err(Rejection::Compacted { oldest }) => {
                     self.passed.push((id, oldest));
-                    return None;
+                    return watch.form.answer(&events, Version::ZERO);
                 }
                 Err(_) => {}
             }
@@ -240,7 +244,7 @@ impl Watches {
             self.compacted.pop_front();
         }
         self.compacted.push_back(id);
-        Some(answers::compacted(id, passed.oldest))
+        vec![answers::compacted(id, passed.oldest)]
     }
 
     /// The answer to the first progress request, once all watches stand at one revision that is late enough.

@@ -157,6 +157,9 @@ async fn an_idle_watch_resumes_after_a_kill_although_its_start_is_compacted() ->
         .await
     };
     resume("idle/").await?.expect(&[deleted]).await?;
+    // clientv3 resumes at the revision that created its watch.
+    let at_put = WatchCreateRequest { start_revision: heard - 1, ..WatchCreateRequest::prefix("idle/") };
+    Stream::with(&etcd, at_put).await?.expect(&[heard - 1, deleted]).await?;
     for changed in ["gone/", "key/"] {
         assert_eq!(resume(changed).await?.next().await?.compact_revision, last);
     }
