@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Uri, Version};
 use quorumkv_secure::origin;
@@ -72,7 +72,7 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
             None => (Encoding::Json, Err(Status::new(Code::NotFound, "Not Found"))),
         }
     };
-    if origin::is_foreign_to_api(&head.method, &head.headers) && rules.allowed_origin(head).is_none() {
+    if is_foreign(head, connection.peer.is_tls) && rules.allowed_origin(head).is_none() {
         let status = Status::new(Code::PermissionDenied, format!("kvd: {}", origin::REFUSED));
         return Box::pin(ready(Reply::error(encoding, status, slot)));
     }
@@ -80,6 +80,13 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
         Ok((route, metadata)) => start(route, metadata, head, body, slot),
         Err(status) => Box::pin(ready(Reply::error(encoding, status, slot))),
     }
+}
+
+/// Libraries for WebSockets name the server as their origin. TLS vouches for that name, so no other site can have it.
+fn is_foreign(head: &Parts, is_tls: bool) -> bool {
+    let is_other = |host: &str| origin::is_cross_site(&head.method, &head.headers, host);
+    let vouched = head.headers.get(HOST).filter(|_| is_tls).and_then(|host| host.to_str().ok());
+    origin::is_foreign_to_api(&head.method, &head.headers) && vouched.is_none_or(is_other)
 }
 
 /// Whether a request is one of gRPC whose messages may be compressed.
@@ -189,4 +196,19 @@ fn plain(code: StatusCode, slot: Slot) -> Reply {
 
 fn quote(text: &str) -> String {
     text.chars().take(QUOTED_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_the_server_is_its_own_origin_only_with_tls() {
+        let is_refused = |(origin, is_tls)| {
+            let request = http::Request::builder().header(HOST, "kv1:2379").header("origin", origin);
+            is_foreign(&request.body(()).unwrap().into_parts().0, is_tls)
+        };
+        let requests = [("https://kv1:2379", true), ("http://kv1:2379", false), ("https://other", true)];
+        assert_eq!(requests.map(is_refused), [false, true, true]);
+    }
 }

@@ -219,6 +219,8 @@ impl Inbox {
             } else if self.decoder.inflated_length().is_some_and(|length| length >= WINDOW_BYTES / 2)
                 && self.poll_turn(cx).is_pending()
             {
+                // What stays in the transport is neither counted nor checked for a stall.
+                while self.poll_fill(cx)?.is_ready() {}
                 return Poll::Pending;
             } else if let Some((request, bytes)) = self.decoder.pop(self.body.is_none())? {
                 self.decoded += bytes + size_of::<T>();
