@@ -71,6 +71,19 @@ impl SnapshotWriter<'_> {
         self.last = RowKey { revision, position, is_delete };
         self.file.push(&mut self.keys, self.last.encode(), item.encode_to_vec())
     }
+
+    /// Gives the snapshot a revision, unless it has a change that late. etcd takes the revision from the last row, and
+    /// its own tools leave an empty one too when they raise it.
+    ///
+    /// # Errors
+    /// The output has failed.
+    pub fn end_at(&mut self, revision: u64) -> io::Result<()> {
+        if revision <= self.last.revision.max(1) {
+            return Ok(());
+        }
+        self.last = RowKey { revision, ..RowKey::default() };
+        self.file.push(&mut self.keys, self.last.encode(), Vec::new())
+    }
 }
 
 fn write_database<E: From<io::Error>>(
@@ -82,12 +95,8 @@ fn write_database<E: From<io::Error>>(
     let mut writer =
         SnapshotWriter { file: Writer::begin(out, layout)?, keys: Tree::default(), last: RowKey::default() };
     history(&mut writer)?;
-    let SnapshotWriter { mut file, mut keys, last } = writer;
-    // etcd's tools take the revision from the last row. Their own bump leaves an empty one too.
-    if metadata.compacted > last.revision.max(1) {
-        let row = RowKey { revision: metadata.compacted, ..RowKey::default() };
-        file.push(&mut keys, row.encode(), Vec::new())?;
-    }
+    writer.end_at(metadata.compacted)?;
+    let SnapshotWriter { mut file, keys, .. } = writer;
     file.close(schema::KEYS, keys)?;
     write_metadata(&mut file, metadata)?;
     Ok(file.finish()?)

@@ -23,7 +23,7 @@ use crate::RecoverError;
 
 /// The address of a node that was given none. At its first start, the node replaces it as if it had moved. It has
 /// no port, so nothing is contacted there.
-const NO_ADDRESS: &str = "unassigned";
+pub const NO_ADDRESS: &str = "unassigned";
 
 /// The setting that makes all nodes require a login. The first login adds the key for tokens.
 pub const CLOSED: Record = Record::Settings(AccessSettings { auth_enabled: true, token_key: None });

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use kvd_etcd_files::{self as etcd, Change, Layout, Metadata, SnapshotWriter};
 use kvd_state::{KeyVersion, ReadError, View};
+use quorumkv_protocol::Version;
 use quorumkv_protocol::lease::{Lease, LeasePhase};
 use quorumkv_protocol::range::KeyValue;
 use thiserror::Error;
@@ -55,7 +56,7 @@ impl Export {
             view.leases(None, usize::MAX)?.into_iter().map(lease).map(|lease| (lease.id, lease)).collect();
         let metadata = Metadata { compacted: view.oldest().get(), leases, auth, ..Metadata::default() };
         let layout = SnapshotWriter::plan(&metadata, |writer| {
-            add_all(&versions, writer, |key| Ok(key.placeholder()))
+            add_all(&versions, view.version(), writer, |key| Ok(key.placeholder()))
         })?;
         Ok(Self { view, versions, metadata, layout, warnings })
     }
@@ -78,13 +79,15 @@ impl Export {
     /// See [`ExportError`].
     pub fn write(self, out: &mut dyn Write) -> Result<[u8; 32], ExportError> {
         SnapshotWriter::write(out, self.layout, &self.metadata, |writer| {
-            add_all(&self.versions, writer, |key| self.view.resolve(key))
+            add_all(&self.versions, self.view.version(), writer, |key| self.view.resolve(key))
         })
     }
 }
 
+/// The `newest` version may have no change, as in a cluster that has just begun to count them.
 fn add_all(
     versions: &Sorted,
+    newest: Version,
     writer: &mut SnapshotWriter<'_>,
     resolve: impl Fn(KeyVersion) -> Result<Option<KeyValue>, ReadError>,
 ) -> Result<(), ExportError> {
@@ -92,8 +95,11 @@ fn add_all(
         let version =
             KeyVersion::decode(encoded).ok_or_else(|| io::Error::other("the temporary file is damaged"))?;
         let delete = Change::Delete(version.key.clone());
-        Ok(writer.add(revision, resolve(version)?.map_or(delete, |item| Change::Put(item.into())))?)
-    })
+        Ok::<_, ExportError>(
+            writer.add(revision, resolve(version)?.map_or(delete, |item| Change::Put(item.into())))?,
+        )
+    })?;
+    Ok(writer.end_at(newest.get())?)
 }
 
 /// Times are rounded up, because a lease must not end early.
@@ -113,7 +119,7 @@ mod tests {
     use kvd_state::{Options, State};
     use quorumkv_protocol::history::{ClusterSettings, Retention};
     use quorumkv_protocol::mutation::{Body, Control, Effect, Entry, Mutation};
-    use quorumkv_protocol::{EntryId, Epoch, Version};
+    use quorumkv_protocol::{EntryId, Epoch};
 
     use super::*;
 
@@ -149,11 +155,16 @@ mod tests {
             assert_eq!(exported(&state, directory.path()), buffered);
             buffered
         };
-        assert_eq!(exported(&state, directory.path()), (0, 1, vec![]));
+        assert_eq!(exported(&state, directory.path()), (1, 1, vec![]));
         assert_eq!(put("b", None), (1, 1, vec![1]));
         assert_eq!(put("a", None), (2, 2, vec![1, 2]));
         assert_eq!(put("a", Some(3)), (3, 3, vec![1, 3]));
         assert_eq!(put("b", None), (3, 4, vec![1, 3, 4]));
         assert_eq!(put("b", Some(4)), (4, 5, vec![3, 4, 5]));
+
+        // Before protocol 6, a takeover uses up a version, which etcd must not hand out again.
+        let id = EntryId::new(Epoch::ZERO, state.applied().index.next());
+        state.apply(&[Entry { id, body: Body::Open.into() }]).unwrap();
+        assert_eq!(exported(&state, directory.path()), (4, 6, vec![3, 4, 5]));
     }
 }

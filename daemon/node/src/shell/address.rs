@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 use kvd_election::{Coordinator, HostPort, RegistryError};
+use kvd_recover::new::NO_ADDRESS;
 use quorumkv_protocol::client::Members;
-use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Refusal};
+use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member, Refusal};
 use quorumkv_protocol::{ClusterId, NodeId, Request, Response};
 use tokio::time::{sleep, timeout};
 
@@ -60,8 +61,11 @@ pub(super) async fn check(
 
 /// Keeps this node's address and those of the other members up to date while the node runs.
 pub(super) async fn keep(node: Arc<Node>, cluster: ClusterId, coordinator: Coordinator) {
-    if node.settings.runs_as_etcd {
-        // As in etcd, only `member update` changes the list of members.
+    let is_listed = |member: &Member| member.address != NO_ADDRESS;
+    if node.settings.runs_as_etcd
+        && node.topology.configurations().latest.member(node.id).is_none_or(is_listed)
+    {
+        // As in etcd, only `member update` changes an address in the list of members.
         return find_others(&node, cluster, &coordinator).await;
     }
     tokio::join!(find_others(&node, cluster, &coordinator), update_address(&node, cluster));

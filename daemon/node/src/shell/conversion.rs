@@ -60,9 +60,8 @@ impl Conversion {
         if !is_forced && prepared.members.iter().all(|member| member.id != prepared.member) {
             return Err(RunError::RemovedFromEtcd(own.node));
         }
-        let is_alone = is_forced || prepared.members.len() == 1;
         let configuration =
-            if is_alone { Configuration::first(vec![own]) } else { configuration(&prepared.members)? };
+            if is_forced { Configuration::first(vec![own]) } else { configuration(&prepared.members)? };
         blocking(move || {
             let origin = prepared.configure(configuration.clone())?;
             Ok(Some(Arc::new(Self { prepared, configuration, origin })))
