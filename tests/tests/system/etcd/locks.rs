@@ -11,7 +11,8 @@ use quorumkv_etcd::client::{Client, Receiver};
 use quorumkv_etcd::messages::{
     CampaignRequest, CompactionRequest, DeleteRangeRequest, KeyValue, LeaderKey, LeaderRequest,
     LeaderResponse, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, LockRequest, LockResponse,
-    OBSERVE_PATH, ProclaimRequest, PutRequest, RangeRequest, ResignRequest, Rpc, UnlockRequest,
+    OBSERVE_PATH, ProclaimRequest, PutRequest, RangeRequest, ResignRequest, Rpc, StatusRequest,
+    UnlockRequest,
 };
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
@@ -172,10 +173,10 @@ async fn an_abandoned_call_does_not_release_the_key_of_its_retry() -> Result<()>
     wait_puts(&client, 2, 2).await?;
 
     // Its attempt to delete the key is the next entry in the log.
-    let before = cluster.status(0).await?.last;
+    let before = client.call(StatusRequest {}).await?.raft_index;
     first.0.abort();
     let has_tried = async || -> Result<()> {
-        ensure!(cluster.status(0).await?.applied > before, "nothing was logged");
+        ensure!(client.call(StatusRequest {}).await?.raft_applied_index > before, "nothing was logged");
         Ok(())
     };
     wait_until(WAIT_TIMEOUT, "the first call has ended", has_tried).await?;

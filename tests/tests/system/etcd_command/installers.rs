@@ -69,7 +69,14 @@ async fn talos_adds_a_member_follows_its_new_address_and_lets_the_first_leave() 
         Err(status) if status != Status::NOT_LEADER => return Err(status.into()),
         _ => {}
     }
-    client.call(MemberRemoveRequest { id: leaving }).await?;
+    // Talos repeats a removal that is refused because the members have only just connected.
+    let removal = wait_until(WAIT_TIMEOUT, "a healthy cluster", async || {
+        match client.call(MemberRemoveRequest { id: leaving }).await {
+            Err(status) if status == Status::UNHEALTHY => Err(status.to_string()),
+            answer => Ok(answer),
+        }
+    });
+    removal.await??;
     b.client(None).await?.call(PutRequest::new("k", "v")).await?;
     Ok(())
 }

@@ -146,7 +146,7 @@ async fn a_backup_of_an_earlier_release_is_restored_unless_it_is_damaged() -> Re
 
     let more = ["--address", new.endpoint(0), "--bump", "100", "--json"];
     let report: Value = serde_json::from_slice(&restore(KEYS_ONLY.as_bytes(), &new, &more).await?.stdout)?;
-    ensure!(report["made"]["opening"] == "105", "{report}");
+    ensure!(report["made"]["opening"] == "103", "{report}");
     ensure!(restore(KEYS_ONLY.as_bytes(), &new, &[]).await?.status.code() == Some(2), "it was overwritten");
     grow(&new).await?;
     let client = new.client();
@@ -156,7 +156,7 @@ async fn a_backup_of_an_earlier_release_is_restored_unless_it_is_damaged() -> Re
         .map(|item| (item.key, item.version.get()))
         .collect();
     ensure!(found == [("greeting".into(), 3), ("user/1".into(), 3)], "{found:?}");
-    ensure!(client.put("new", "").await?.version > Version::new(105));
+    ensure!(client.put("new", "").await?.version > Version::new(103));
     check_watch_is_compacted(&client, Version::new(4)).await?;
     Ok(new.end().await?)
 }

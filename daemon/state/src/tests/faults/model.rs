@@ -39,7 +39,8 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new() -> Self {
-        Self { log: Vec::new(), moments: vec![Moment::default()] }
+        let opening = Entry { id: id_at(1), body: Body::Open.into() };
+        Self { log: vec![opening], moments: vec![Moment::default(); 2] }
     }
 
     pub(super) fn end(&self) -> Version {
