@@ -34,7 +34,6 @@ pub(crate) struct Candidate {
     /// When the candidate last sent keepalives to the voters that have promised.
     last_keepalive: Timestamp,
     warned: Timestamp,
-    began: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +63,6 @@ impl Candidate {
             requested: None,
             last_keepalive: core.now,
             warned: core.now,
-            began: core.now,
         }
     }
 
@@ -160,7 +158,7 @@ impl Candidate {
         if !matches!(self.phase, Phase::Syncing) || core.log.durable() < core.log.last() {
             return None;
         }
-        if core.awaits_founders(self.began) {
+        if core.awaits_founders() {
             return None;
         }
         let epoch = self.epoch;

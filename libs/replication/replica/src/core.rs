@@ -56,6 +56,8 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) links: BTreeSet<NodeId>,
     /// The protocol version of each peer that was ever reached.
     pub(crate) peer_protocols: BTreeMap<NodeId, u16>,
+    /// When this node began to wait for links to all founders. The wait may outlast several candidacies.
+    pub(crate) founders_awaited: Option<Timestamp>,
     /// Whether all voters were restored from older copies, and nothing was committed since.
     pub(crate) restored_from_copies: bool,
     /// Whether the disk of this node is nearly full.
@@ -116,6 +118,7 @@ impl<M: Machine> Core<M> {
             integrity: Integrity::recover(recovered, is_sole_voter),
             links: BTreeSet::new(),
             peer_protocols: BTreeMap::new(),
+            founders_awaited: None,
             restored_from_copies: false,
             disk_full: false,
             disk_failed: None,

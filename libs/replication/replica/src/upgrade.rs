@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::hello::COUNTED_VERSIONS;
 use quorumkv_protocol::{LogIndex, NodeId};
 
 use crate::core::Core;
 use crate::machine::Machine;
-use crate::time::Timestamp;
 
 /// How long the first leader of a cluster waits for its links to all members.
 const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,13 +49,14 @@ impl<M: Machine> Core<M> {
         protocol > self.machine.protocol() && self.members_below(protocol).is_empty()
     }
 
-    /// Whether a candidate that `began` at this time should delay a cluster's first entry. All members have just taken
-    /// part in the founding, and once their releases are known, the cluster can begin with the newest protocol.
-    pub(crate) fn awaits_founders(&self, began: Timestamp) -> bool {
+    /// Whether a candidate should delay a cluster's first entry. All members have just taken part in the founding, and
+    /// once their releases are known, the cluster can count its versions from the beginning.
+    pub(crate) fn awaits_founders(&mut self) -> bool {
         let is_unreached = |node: &NodeId| !self.peer_protocols.contains_key(node);
         self.log.last() == LogIndex::ZERO
-            && self.now.since(began) < FOUNDERS_TIMEOUT
+            && self.settings.protocol >= COUNTED_VERSIONS
             && self.members_below(self.settings.protocol).iter().any(is_unreached)
+            && self.now.since(*self.founders_awaited.get_or_insert(self.now)) < FOUNDERS_TIMEOUT
     }
 
     /// Whether a peer is known to be unable to read the log. It gets neither entries nor snapshots.
