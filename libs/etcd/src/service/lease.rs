@@ -96,7 +96,10 @@ impl Service {
             let version = self.store.position().version;
             let ttls = tokio::select! {
                 biased;
-                ttls = self.renew(call, &leases, version) => ttls?,
+                ttls = self.renew(call, &leases, version) => match ttls {
+                    Err(status) if status == Status::TIMED_OUT && self.is_leaderless() => return Err(Status::NO_LEADER),
+                    ttls => ttls?,
+                },
                 // The client may still reach the leader through another node before the lease ends.
                 status = self.events.outage(true), if call.requires_leader => return Err(status),
             };

@@ -72,8 +72,11 @@ impl Service {
 
     /// Refuses a call that requires a leader, if this node has been without one for seconds.
     pub(crate) fn check_leader(&self, call: &Call) -> Result<(), Status> {
-        let outage = call.requires_leader.then(|| self.events.outage(true).now_or_never()).flatten();
-        outage.filter(|status| *status == Status::NO_LEADER).map_or(Ok(()), Err)
+        if call.requires_leader && self.is_leaderless() { Err(Status::NO_LEADER) } else { Ok(()) }
+    }
+
+    fn is_leaderless(&self) -> bool {
+        self.events.outage(true).now_or_never() == Some(Status::NO_LEADER)
     }
 
     /// The header of a response that shows the store at a version. It has the revision of the last change up to it.
