@@ -149,16 +149,16 @@ impl Succession {
     }
 }
 
-/// Whether an entry has a client's change that etcd would lack. etcd ends leases by itself, and needs nothing
-/// from a login.
+/// Whether an entry takes a revision, or has a client's change that etcd would lack. etcd needs nothing from a
+/// login.
 fn is_write(entry: &Entry, table: &AccessTable) -> bool {
     let is_change = |control: &Control| match control {
         Control::Settings(_) => false,
         Control::PutLease(_) | Control::RemoveLease(_) => true,
         Control::Access(change) => !is_login(change, table),
     };
-    entry.completion().is_some()
-        && (!entry.key_effects().is_empty() || entry.controls().iter().any(is_change))
+    !entry.key_effects().is_empty()
+        || (entry.completion().is_some() && entry.controls().iter().any(is_change))
 }
 
 /// The first logins add the key for tokens, and a second form of the same password.
@@ -172,5 +172,23 @@ fn is_login(change: &RowChange, table: &AccessTable) -> bool {
             old.roles == new.roles && passwords.is_some_and(|(old, new)| new.expose().contains(old.expose()))
         }),
         RowChange::Put(Row { record: Record::Role(_), .. }) | RowChange::Remove(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumkv_protocol::LeaseId;
+    use quorumkv_protocol::mutation::{Body, Effect, Mutation};
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_lease_is_a_write_if_it_deletes_keys() {
+        let is_written = |effects: Vec<Effect>| {
+            let controls = vec![Control::RemoveLease(LeaseId::new(7))];
+            let expiry = Mutation { effects: effects.into(), controls, ..Mutation::default() };
+            is_write(&Entry { id: EntryId::ZERO, body: Body::Write(expiry).into() }, &AccessTable::default())
+        };
+        assert_eq!([vec![], vec![Effect::Delete { key: "k".into() }]].map(is_written), [false, true]);
     }
 }

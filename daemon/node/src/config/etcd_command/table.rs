@@ -59,7 +59,7 @@ pub(super) const GROUPS: &[Group] = &[
     },
     Group {
         class: Honoured,
-        note: "The member becomes the only one. As with `kvd recover`, it gets new ids, skips revisions and drops the history",
+        note: "The member becomes the only one. If it had others, it gets new ids, skips revisions and drops the history",
         flags: &[("force-new-cluster", Switch)],
     },
     Group {
