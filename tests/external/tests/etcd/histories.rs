@@ -56,7 +56,7 @@ async fn a_history_under_kills_and_pauses_is_strictly_serializable() -> Result<(
             .call(CompactionRequest { revision: std::mem::replace(&mut mark, now), physical: false })
             .await?;
     }
-    let mut history = workload.finish(WAIT_TIMEOUT).await?;
+    let history = workload.finish(WAIT_TIMEOUT).await?;
     ensure!(ports.problems().is_empty(), "{:?}", ports.problems());
     let coverage = check(&history, TOLERANCE).map_err(|anomaly| anyhow!("{anomaly}"))?;
     let resumptions = ports.resumptions.load(Ordering::Relaxed);

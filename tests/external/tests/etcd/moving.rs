@@ -100,7 +100,7 @@ async fn keys_keep_their_revisions_and_leases_and_the_cluster_grows() -> Result<
     let (mut renewals, mut renewed) = kvd.stream().await?;
     renewals.send(LeaseKeepAliveRequest { id: 7 }).await?;
     ensure!(renewed.next().await?.is_some_and(|renewed| renewed.ttl == HOUR));
-    ensure!(watch_from(&kvd, last + 1).await?.compact_revision > last + 1_000_000_000);
+    ensure!(watch_from(&kvd, last + 1).await?.compact_revision == last + 1_000_000_000);
 
     let cluster = &destination.cluster;
     for i in [1, 2] {

@@ -13,6 +13,15 @@
 
 use serde_json::Value;
 
+/// Earlier gateways repeat the message of an error in the field `error`, and kvd keeps that for their clients.
+pub(super) fn remove_older_error_field(answer: &mut Value) {
+    if let Some(fields) = answer.as_object_mut()
+        && fields.get("error") == fields.get("message")
+    {
+        fields.remove("error");
+    }
+}
+
 /// Whether one path of a transaction puts and deletes a key in a way that etcd's check for duplicates misses:
 /// the deleted range has no end, or both are in nested transactions and the delete is in the later one.
 pub(super) fn has_overlooked_duplicate(transaction: &Value) -> bool {

@@ -154,6 +154,7 @@ impl Run<'_> {
         for answer in &mut answers {
             decode_bytes(answer);
             remove_what_is_arbitrary(method, answer);
+            exceptions::remove_older_error_field(answer);
         }
         let [mut expected, mut found] = answers;
         if let (Some(etcd), Some(kvd)) = (expected.as_array(), found.as_array())
