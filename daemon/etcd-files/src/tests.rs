@@ -169,11 +169,13 @@ fn a_torn_last_record_is_dropped_and_a_changed_one_is_refused() {
     assert_eq!(replay(&log).unwrap().0, ["a"]);
 }
 
+type Damage<'a> = dyn Fn(&mut [u8]) + 'a;
+
 #[test]
 fn damage_that_looks_like_the_end_is_refused_if_a_record_follows() {
     let entry = |index, key| (ENTRY, put(1, index, key).encode_to_vec());
     let second = segment(&[put(1, 1, "a")]).len();
-    let damages: [&dyn Fn(&mut [u8]); 4] = [
+    let damages: [&Damage<'_>; 4] = [
         &|log| log[1024..1200].fill(0),
         &|log| log[second..second + 8].fill(0),
         // The record takes in the unused space, or exceeds the file.

@@ -25,7 +25,7 @@ impl TxnRequest {
                 (SUCCESS, wire_type) => self.success.push(operation(embedded(wire_type, &mut message)?)?),
                 (FAILURE, wire_type) => self.failure.push(operation(embedded(wire_type, &mut message)?)?),
                 (tag, wire_type) => {
-                    self.merge_field(tag, wire_type, &mut message, DecodeContext::default())?
+                    self.merge_field(tag, wire_type, &mut message, DecodeContext::default())?;
                 }
             }
         }

@@ -127,7 +127,7 @@ fn read_sample_reply() -> impl Strategy<Value = ReadSampleReply> {
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let compare = (number(), index(), bytes(), any::<u32>())
-        .prop_map(|(round, index, begin, bytes)| Compare { round, index: index, begin, bytes });
+        .prop_map(|(round, index, begin, bytes)| Compare { round, index, begin, bytes });
     (epoch(), index(), index(), option::of(compare)).prop_map(|(epoch, committed, last, compare)| Heartbeat {
         epoch,
         committed,

@@ -23,7 +23,7 @@ impl World {
     /// Chooses the release of a node that starts for the first time.
     pub(crate) fn install_release(&mut self, id: NodeId) {
         let is_old = self.plan.workload.is_some_and(|it| !self.healed && self.chance(it.old_nodes, 100));
-        let old = OLD_PROTOCOLS[usize::from(self.counts_versions && self.seed % 3 > 0)];
+        let old = OLD_PROTOCOLS[usize::from(self.counts_versions && !self.seed.is_multiple_of(3))];
         self.node(id).protocol = if is_old { old } else { self.newest_protocol() };
     }
 
