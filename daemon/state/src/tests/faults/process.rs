@@ -134,7 +134,8 @@ impl<'a> Process<'a> {
         self.disk.promise(self.state.persist().expect("persist").index.get());
         let view = self.state.view().expect("view");
         let (digest, _) = view.digest(&[], usize::MAX).expect("digest");
-        assert_eq!(digest, self.workload.peer[&view.version()].0, "the digest at {}", view.version());
+        let applied = view.applied().index.as_version();
+        assert_eq!(digest, self.workload.peer[&applied].0, "the digest at {applied}");
         let (snapshot, mut owned) = (view.snapshot(), 0);
         for keyspace in [DATA, PAST] {
             let mut rows = snapshot.scan(keyspace, (Bytes::new(), None), Direction::Ascending);
