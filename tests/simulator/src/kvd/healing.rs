@@ -15,6 +15,10 @@ const STEP: u64 = 50_000;
 /// Polls after which the election replaces a candidate that is not established or cannot serve.
 const MAX_POLLS_PER_CANDIDATE: u64 = 40;
 
+/// After each such number of polls, candidates get that time once more. A real one is never replaced for being slow, and
+/// it may have to wait for a snapshot.
+const POLLS_PER_EXTENSION: u64 = 7 * MAX_POLLS_PER_CANDIDATE;
+
 /// Recovery deadline in microseconds, excluding the time to replicate all entries one by one.
 const RECOVER_WITHIN: u64 = 30_000_000;
 
@@ -61,11 +65,12 @@ impl World {
         for step in 1.. {
             // Let work in progress take effect before polling.
             self.run_until(self.now + STEP);
+            let polls_per_candidate = MAX_POLLS_PER_CANDIDATE * (1 + step / POLLS_PER_EXTENSION);
             match self.leader() {
                 // A leader that stays partitioned may not have noticed yet.
                 Some(leader) if !self.away.contains(&leader) && is_recovered(self, leader) => return leader,
                 Some(leader) if self.is_accepted(leader) => self.reconcile_members(leader),
-                _ if step % MAX_POLLS_PER_CANDIDATE == 0 => self.elect_in_turn(&mut resigned),
+                _ if step % polls_per_candidate == 0 => self.elect_in_turn(&mut resigned),
                 _ => {}
             }
             assert!(self.now < end, "the cluster does not recover: {}", self.describe());
