@@ -331,11 +331,12 @@ fn large(steps: impl Into<Vec<Step>>) -> Command {
 }
 
 #[test]
-fn a_large_transaction_takes_branches_beyond_those_that_its_path_records() {
+fn a_transaction_with_too_many_conditions_for_its_path_records_whether_it_has_changed_keys() {
     let mut steps = vec![branch(0, 0); 100];
     steps.extend([branch(1, 1), put("then"), put("otherwise")]);
     let effects = vec![Effect::put("then".into(), "new".into())];
-    assert_eq!(Leader::new(state(&[])).execute(large(steps)), (executed(u64::MAX, 0), effects));
+    assert_eq!(Leader::new(state(&[])).execute(large(steps)), (executed(1, 0), effects));
+    assert_eq!(Leader::new(state(&[])).execute(large(vec![branch(0, 0); 65])), (executed(0, 0), vec![]));
 }
 
 #[test]
