@@ -90,8 +90,6 @@ mutants! {
     ResultsLostInSnapshot,
     /// A chunk report of an earlier pull is attributed to the current one.
     ChunkOfEarlierPull,
-    /// A restoring follower whose log differs gives up the pull.
-    RestoringGivesUp,
     /// A log that leads up to a snapshot is dropped although votes were given for it.
     SnapshotDropsVotes,
 
@@ -542,6 +540,8 @@ mutants! {
     LeaseCheckKept,
     /// A new cluster's first leader logs the writes that wait for it before it begins to count versions.
     FirstWritePrecedesUpgrade,
+    /// A restoring follower whose log differs gives up the pull.
+    RestoringGivesUp,
     /// A chunk that is still on its way is sent again.
     SlowChunksRepeated,
     /// An append that is still on its way is sent again.

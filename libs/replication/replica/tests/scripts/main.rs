@@ -245,6 +245,25 @@ fn writes_that_wait_for_the_first_leader_use_up_no_version_without_a_change() {
     assert_eq!([None, Some(Mutant::FirstWritePrecedesUpgrade)].map(first_put_has_version_two), [true, false]);
 }
 
+/// Nodes 1 and 2 have different second entries, and the source's is the older one. So its first answer does not match.
+#[cfg(debug_assertions)]
+#[test]
+fn a_candidate_goes_back_until_its_log_matches_that_of_its_source() {
+    use quorumkv_mutants::{Mutant, switch_for_this_thread};
+
+    let adopts_the_log = |bug| {
+        switch_for_this_thread(bug);
+        let mut cluster = Cluster::new(3, None);
+        let commands = "lead 1 1; settle; disconnect 1 2; disconnect 1 3; write 1 k=v; settle 1; \
+            lead 2 2; persist 2; deliver 2 -> 3; persist 3; deliver 3 -> 2; disconnect 2 3; settle 2; \
+            restart 1; connect 1 3; lead 1 3; settle 1 3; kill 3; restart 2; connect 1 2; lead 2 4; \
+            persist 2; deliver 2 -> 1; persist 1; deliver 1 -> 2; deliver 2 -> 1; work 1; work 1; deliver 1 -> 2";
+        let effects = commands.split(';').map(|command| run(&mut cluster, command).concat()).last();
+        effects.is_some_and(|effects| effects.contains("Fetch 4@2: after 1 of 1@1"))
+    };
+    assert_eq!([None, Some(Mutant::RestoringGivesUp)].map(adopts_the_log), [true, false]);
+}
+
 /// A source of 0.3.0 sends its snapshot although it has followed a later leader since the request.
 #[cfg(debug_assertions)]
 #[test]
