@@ -146,6 +146,10 @@ fn metadata(head: &Parts, encoding: Encoding) -> Result<Metadata, Status> {
         encoding,
         timeout: timeout.transpose()?,
         requires_leader: has_leader.is_some_and(|v| v == "true"),
+        is_before_3_6: head
+            .headers
+            .get(API_VERSION)
+            .is_some_and(|version| version == "3.4" || version == "3.5"),
     })
 }
 

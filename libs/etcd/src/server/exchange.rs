@@ -1,5 +1,6 @@
 //! One call, from its request to its reply.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -43,6 +44,8 @@ pub(super) struct Metadata {
     pub(super) encoding: Encoding,
     pub(super) timeout: Option<Duration>,
     pub(super) requires_leader: bool,
+    /// Whether it comes from clientv3 3.4 or 3.5.
+    pub(super) is_before_3_6: bool,
 }
 
 /// A call before its handler has ended. The macros of `routes` put its parts together.
@@ -201,8 +204,15 @@ impl Context {
         inbox.only(self.started.into()).await
     }
 
+    /// clientv3 repeats a call at another member only if the refusal has the code of its own release.
+    pub(super) fn check_learner(&self, request: &dyn Any) -> Result<(), Status> {
+        self.service().check_learner(self.route.path, request).map_err(|status| {
+            if self.metadata.is_before_3_6 { Status { code: Code::Unavailable, ..status } } else { status }
+        })
+    }
+
     async fn check<T: Rpc + Guarded>(&self, request: T) -> Result<T, Status> {
-        self.service().check_learner(self.route.path, &request)?;
+        self.check_learner(&request)?;
         self.service().check_leader(&self.call)?;
         self.service().authorize(&self.call, &request).await?;
         if self.is_overdue() { Err(DEADLINE_EXCEEDED) } else { Ok(request) }

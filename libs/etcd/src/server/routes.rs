@@ -106,7 +106,7 @@ macro_rules! routes {
             let handler = async {
                 let (service, call) = (context.service(), &context.call);
                 service.admit(call).await?;
-                service.check_learner(<$request>::PATH, &())?;
+                context.check_learner(&())?;
                 if call.origin.as_ref().is_some_and(|origin| origin.refusal.get().is_some()) {
                     inbox.limit_to_login();
                 }

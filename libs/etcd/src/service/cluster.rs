@@ -7,7 +7,7 @@ use quorumkv_secure::Event;
 use super::Service;
 use crate::call::Call;
 use crate::messages::*;
-use crate::status::{Code, Status};
+use crate::status::Status;
 use crate::store::{ClusterMember, MemberChange};
 
 /// The procedures that a learner serves, besides serializable reads.
@@ -94,15 +94,10 @@ impl Service {
 
     /// Refuses a call at this gRPC path if the node awaits its promotion, as etcd does.
     pub(crate) fn check_learner(&self, path: &str, request: &dyn Any) -> Result<(), Status> {
-        if !self.cluster.awaits_promotion() || SERVED_BY_LEARNERS.contains(&path) {
-            return Ok(());
-        }
-        match request.downcast_ref::<RangeRequest>() {
-            Some(range) if range.serializable => Ok(()),
-            // With this code, which is that of etcd 3.4, clients of all versions repeat a read at another member.
-            Some(_) => Err(Status { code: Code::Unavailable, ..Status::NOT_FOR_LEARNER }),
-            None => Err(Status::NOT_FOR_LEARNER),
-        }
+        let is_served = !self.cluster.awaits_promotion()
+            || SERVED_BY_LEARNERS.contains(&path)
+            || request.downcast_ref::<RangeRequest>().is_some_and(|range| range.serializable);
+        if is_served { Ok(()) } else { Err(Status::NOT_FOR_LEARNER) }
     }
 
     async fn members(&self) -> Vec<Member> {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use quorumkv_etcd::client::Client;
 use quorumkv_etcd::messages::*;
-use quorumkv_etcd::status::Status;
+use quorumkv_etcd::status::{Code, Status};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::Change;
 use quorumkv_tests::cluster::{Cluster, WAIT_TIMEOUT, wait_until};
@@ -83,9 +83,13 @@ async fn a_learner_gets_the_printed_id_and_serves_fully_once_it_is_promoted() ->
     let learner = client(&cluster, 1).await;
     ensure!(learner.call(StatusRequest {}).await?.is_learner);
     assert_eq!(learner.call(RangeRequest { serializable: true, ..RangeRequest::key("key") }).await?.count, 1);
-    let read = learner.call(RangeRequest::key("key")).await;
-    assert_eq!(read.map_err(|status| status.message), Err(Status::NOT_FOR_LEARNER.message));
+    assert_eq!(learner.call(RangeRequest::key("key")).await, Err(Status::NOT_FOR_LEARNER));
     assert_eq!(learner.call(PutRequest::new("key", "new")).await, Err(Status::NOT_FOR_LEARNER));
+    for (version, code) in [("3.5", Code::Unavailable), ("3.7", Code::FailedPrecondition)] {
+        let refused =
+            learner.with_metadata("client-api-version", version)?.call(RangeRequest::key("key")).await;
+        assert_eq!(refused, Err(Status { code, ..Status::NOT_FOR_LEARNER }));
+    }
     assert_eq!(learner.stream::<WatchRequest>().await?.1.next().await, Err(Status::NOT_FOR_LEARNER));
     wait_until(WAIT_TIMEOUT, "it is promoted", async || first.call(MemberPromoteRequest { id }).await)
         .await?;
