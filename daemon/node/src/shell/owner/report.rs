@@ -48,13 +48,13 @@ impl Owner {
             Notice::Campaigning { epoch } => tracing::info!(%epoch, "became candidate"),
             Notice::Promises { epoch, granted, voters, behind } => match behind {
                 Some((source, by)) => tracing::info!(
-                    %epoch, from = name(*source), versions = by,
+                    %epoch, from = name(*source), entries = by,
                     "votes {granted} of {voters}; fetching a better log first"
                 ),
                 None => tracing::info!(%epoch, "votes {granted} of {voters}; own log is the best"),
             },
             Notice::Established { epoch, opening } => {
-                tracing::info!(%epoch, version = %opening, "became leader");
+                tracing::info!(%epoch, index = %opening, "became leader");
             }
             Notice::SteppedDown { epoch, reason: StepDownReason::Fenced { by } } => {
                 tracing::warn!(%epoch, "stepped down: fenced by epoch {by}");
