@@ -8,14 +8,12 @@ pub(super) mod counts;
 pub(super) mod delete;
 mod duplicates;
 pub(super) mod keys;
-mod pdqsort;
 pub(super) mod range;
 pub(super) mod reads;
 pub(super) mod steps;
 mod stream;
 #[cfg(test)]
 mod tests;
-mod ties;
 pub(super) mod validate;
 
 use std::sync::Arc;

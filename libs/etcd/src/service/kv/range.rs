@@ -3,13 +3,14 @@
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use quorumkv_protocol::range::{self, Order, Projection};
 
 use super::convert::span;
 use super::counts::Counts;
 use super::keys::Keys;
 use super::reads::Memory;
-use super::{pdqsort, ties, validate};
+use super::validate;
 use crate::messages::range_request::{SortOrder, SortTarget};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse};
 use crate::status::Status;
@@ -39,10 +40,7 @@ pub(crate) fn read_range(
         Ok(if stopped_at.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     let is_page = selection.is_page() && keys.is_unchanged();
-    let (mut response, has_open_ties) = selection.finish(memory);
-    if has_open_ties {
-        ties::reorder(request, keys, &mut response, memory)?;
-    }
+    let mut response = selection.finish(memory);
     let Some(stopped_at) = stopped_at else { return Ok(response) };
 
     let count = match is_page.then(|| counts.enclosing(keys.view, &span)).flatten() {
@@ -87,37 +85,29 @@ pub(super) fn limit(request: &RangeRequest) -> usize {
     usize::try_from(request.limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX)
 }
 
-/// The size at which a page is cut short. A client that sets no limit may not look at `more`, so it gets all keys or an
-/// error.
-pub(super) fn page_bytes(request: &RangeRequest, memory: &Memory) -> usize {
-    if request.limit > 0 { memory.room().min(MAX_PAGE_BYTES) } else { usize::MAX }
+pub(super) fn omit_values(request: &RangeRequest, kvs: &mut [KeyValue]) {
+    if request.keys_only {
+        for item in kvs {
+            item.value = Bytes::new();
+        }
+    }
 }
 
-/// Without an order or a filter, etcd sorts only the first keys, up to one beyond the limit.
-pub(super) const fn sorts_only_first(request: &RangeRequest) -> bool {
-    request.sort_order == SortOrder::None as i32 && !has_filters(request)
-}
-
-/// Returns the bytes that it has freed.
-pub(super) fn omit_values(request: &RangeRequest, kvs: &mut [KeyValue]) -> usize {
-    if request.keys_only { kvs.iter_mut().map(|item| std::mem::take(&mut item.value).len()).sum() } else { 0 }
-}
-
-pub(super) fn passes_filters(request: &RangeRequest, item: &KeyValue) -> bool {
+fn passes_filters(request: &RangeRequest, item: &KeyValue) -> bool {
     let within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
     within(item.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && within(item.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 /// The keys that a scan has selected so far.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Selection<'a> {
     request: &'a RangeRequest,
     target: SortTarget,
     is_descending: bool,
     /// That of the request, or less if the keys are too large.
     limit: usize,
-    /// The bytes of the keys, and those at which a page is cut short.
+    /// The bytes of the keys, and those at which a page is cut short. A client that sets no limit may not look at
+    /// `more`, so it gets all keys or an error.
     bytes: usize,
     max_bytes: usize,
     /// The keys that have passed the filters.
@@ -128,7 +118,6 @@ struct Selection<'a> {
     /// The keys that were scanned, including those that the filters refused.
     scanned: i64,
     more: bool,
-    has_ties: bool,
 }
 
 impl<'a> Selection<'a> {
@@ -140,13 +129,13 @@ impl<'a> Selection<'a> {
             is_descending: order == SortOrder::Descend,
             limit: limit(request),
             bytes: 0,
-            max_bytes: page_bytes(request, memory),
+            max_bytes: if request.limit > 0 { memory.room().min(MAX_PAGE_BYTES) } else { usize::MAX },
             pushed: 0,
-            stops_early: target == SortTarget::Key || sorts_only_first(request),
+            // Without an order or a filter, etcd sorts only the first keys, up to one beyond the limit.
+            stops_early: target == SortTarget::Key || (order == SortOrder::None && !has_filters(request)),
             kvs: Vec::new(),
             scanned: 0,
             more: false,
-            has_ties: false,
         })
     }
 
@@ -196,7 +185,6 @@ impl<'a> Selection<'a> {
         if target != SortTarget::Key {
             self.kvs
                 .sort_by(|a, b| if is_descending { compare(target, b, a) } else { compare(target, a, b) });
-            self.has_ties |= self.kvs.windows(2).any(|pair| compare(target, &pair[0], &pair[1]).is_eq());
         }
         while self.kvs.len() > self.limit || (self.bytes > max_bytes && self.kvs.len() > 1) {
             self.bytes -= self.kvs.pop().as_ref().map_or(0, Memory::size_of);
@@ -204,14 +192,12 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// The response, and whether etcd may order its ties differently.
-    fn finish(mut self, memory: &mut Memory) -> (RangeResponse, bool) {
+    fn finish(mut self, memory: &mut Memory) -> RangeResponse {
         let taken = self.bytes;
         self.cut(self.max_bytes);
         memory.give_back(taken - self.bytes);
-        memory.give_back(omit_values(self.request, &mut self.kvs));
-        let has_open_ties = self.has_ties && self.pushed > pdqsort::MAX_STABLE;
-        (RangeResponse { header: None, kvs: self.kvs, more: self.more, count: self.scanned }, has_open_ties)
+        omit_values(self.request, &mut self.kvs);
+        RangeResponse { header: None, kvs: self.kvs, more: self.more, count: self.scanned }
     }
 }
 
