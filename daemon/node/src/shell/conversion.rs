@@ -157,8 +157,7 @@ impl Conversion {
     }
 }
 
-/// etcd's members, as every copy of the data gives them. A node that advertises another address moves there
-/// later.
+/// etcd's members, as every copy of the data gives them.
 fn configuration(members: &[EtcdMember]) -> Result<Configuration, RunError> {
     let voters = || members.iter().filter(|it| !it.is_learner);
     // An empty node can claim the id of a member that has never started, but only from a leader.

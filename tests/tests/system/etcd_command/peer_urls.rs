@@ -1,10 +1,10 @@
 //! Members with several peer URLs, and with changing ones.
 
 use anyhow::{Result, ensure};
-use quorumkv_etcd::messages::{MemberAddRequest, MemberUpdateRequest, PutRequest};
+use quorumkv_etcd::messages::{MemberAddRequest, MemberUpdateRequest, PutRequest, SnapshotRequest};
 use quorumkv_etcd::status::Status;
 use quorumkv_tests::certs::Certs;
-use quorumkv_tests::cluster::{WAIT_TIMEOUT, wait_until};
+use quorumkv_tests::cluster::{WAIT_TIMEOUT, kvd_binary, wait_until};
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -110,4 +110,36 @@ async fn relay(listener: TcpListener, to: std::net::SocketAddr) {
         connections
             .spawn(async move { copy_bidirectional(&mut from, &mut TcpStream::connect(to).await?).await });
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_restored_without_an_address_takes_that_of_its_flags() -> Result<()> {
+    let mut member = Member::new()?;
+    let url = member.url("http", PEER);
+    let flags = format!("--name=a --initial-cluster=a={url}");
+    member.spawn(["http"; 2], &flags)?;
+    member.ready().await?;
+    let (mut sender, mut parts) = member.client(None).await?.stream::<SnapshotRequest>().await?;
+    sender.send(SnapshotRequest {}).await?;
+    drop(sender);
+    let mut snapshot = Vec::new();
+    while let Some(part) = parts.next().await? {
+        snapshot.extend(part.blob);
+    }
+    std::fs::write(member.path("snapshot.db"), snapshot)?;
+    std::fs::create_dir_all(member.path("restored/member"))?;
+    let mut restore = std::process::Command::new(kvd_binary()?);
+    restore.args(["restore", "snapshot.db", "--to", "restored/member/kvd"]).current_dir(member.kill());
+    let restored = restore.output()?;
+    ensure!(restored.status.success(), "{restored:?}");
+
+    member.spawn(["http"; 2], &format!("{flags} --data-dir=restored"))?;
+    member.ready().await?;
+    let id = member.id().await?;
+    let is_listed = async || {
+        let listed = member.peer_urls_of(id).await?;
+        ensure!(listed == [url.clone()], "{listed:?}");
+        Ok(())
+    };
+    Ok(wait_until(WAIT_TIMEOUT, "it is listed at its URL", is_listed).await?)
 }

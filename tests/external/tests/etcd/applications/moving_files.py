@@ -11,7 +11,7 @@ from pathlib import Path
 
 from etcd_members import ALL_KEYS, Gateway, Members, RefusedError
 from harness import run, say, started
-from kube_api import PATIENCE, Json
+from kube_api import PATIENCE, Json, until
 from moving_content import (
     APP,
     ETCD,
@@ -186,6 +186,18 @@ def check_unusable_logs(member: Members) -> None:
     check_refusal(member.command(member.kvd, member.base), "v2 API", "/flannel/config")
 
 
+def check_listed_url_is_kept(member: Members) -> None:
+    """Installers drop the flags of the first start, and listen on all addresses."""
+    member.start_as(QUICK_ETCD)
+    listed = Gateway(member.base).call("cluster/member/list")["members"][0]["peerURLs"]
+    member.stop()
+    flags = [flag for flag in member.command([], member.base) if "peer" not in str(flag) and "initial" not in str(flag)]
+    member.run(str(member.base), [*member.kvd, *flags, f"--listen-peer-urls=http://0.0.0.0:{member.base + 5}"])
+    until("the sole member serves", lambda: member.serves(member.base))
+    assert Gateway(member.base).call("cluster/member/list")["members"][0]["peerURLs"] == listed
+    member.stop()
+
+
 def main(data: str) -> None:
     member, other = started(Members(data, "first", 27100)), started(Members(data, "other", 27110))
     expected, by_etcd = fill(member)
@@ -237,6 +249,7 @@ def main(data: str) -> None:
     shutil.rmtree(member.data_dir() / "member/kvd")
     (member.data_dir() / "member/kvd").mkdir()
     check_refusal(member.command(member.kvd, member.base), "kvd's is gone")
+    check_listed_url_is_kept(started(Members(data, "sole", 27130)))
     check_unusable_logs(started(Members(data, "unusable", 27120)))
 
 
