@@ -95,6 +95,10 @@ compose *ARGS:
 sim *ARGS:
     QUORUMKV_COMMIT=simulated cargo run --profile sim --quiet -p quorumkv-simulator -- {{ ARGS }}
 
+# Real nodes on simulated hosts: `just nodes --seeds 100`, or `just nodes 17` for the logs of one seed.
+nodes *ARGS:
+    cargo run --quiet -p quorumkv-nodes -- {{ ARGS }}
+
 # Which deliberate bugs the simulator finds, and how soon.
 mutants *ARGS:
     QUORUMKV_COMMIT=simulated cargo run --profile sim --quiet -p quorumkv-simulator -- mutants {{ ARGS }}

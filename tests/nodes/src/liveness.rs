@@ -1,0 +1,127 @@
+//! What the probes see of each member, and the two rules of liveness, which hold while faults last.
+//!
+//! - Each member of a healthy, connected majority serves a write within [`MAX_PAUSE`].
+//! - Any member that keeps passing `/health` does so too.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::cluster::Cluster;
+
+/// The longest time in which a member may serve no write. It covers a session timeout and a takeover.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// The time in which a member without faults becomes ready, even if it has to be restored.
+const MAX_RECOVERY: Duration = Duration::from_secs(20);
+
+/// The longest time between two answers of a member's liveness probe, which is sent every second.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+pub(crate) struct Probes(Vec<Seen>);
+
+/// When a member has last passed each probe.
+#[derive(Clone, Copy, Default)]
+struct Seen {
+    write: Duration,
+    live: Duration,
+    ready: Duration,
+    health: Duration,
+    /// Since when it has failed no check of its health.
+    healthy_since: Option<Duration>,
+}
+
+impl Probes {
+    pub(crate) fn new(size: usize) -> Self {
+        Self(vec![Seen::default(); size])
+    }
+
+    /// Takes a line if it is one of the [probes](crate::clients::Client::Probe).
+    pub(crate) fn hear(&mut self, line: &str, now: Duration) -> bool {
+        let ["probe", node, kind, outcome] = Vec::from_iter(line.split(' '))[..] else { return false };
+        let seen = &mut self.0[node.parse::<usize>().expect("a probe names a node")];
+        match (kind, outcome == "true") {
+            ("write", true) => seen.write = now,
+            ("live", true) => seen.live = now,
+            ("ready", true) => seen.ready = now,
+            ("health", true) => (seen.health, seen.healthy_since) = (now, seen.healthy_since.or(Some(now))),
+            ("health", false) => seen.healthy_since = None,
+            _ => {}
+        }
+        true
+    }
+
+    /// The node has ended.
+    pub(crate) fn forget(&mut self, node: usize) {
+        self.0[node].healthy_since = None;
+    }
+
+    pub(crate) fn check_health(&self, now: Duration) -> Result<()> {
+        for (node, seen) in self.0.iter().enumerate() {
+            let since = seen.healthy_since.map_or(now, |since| since.max(seen.write));
+            ensure!(
+                seen.health.saturating_sub(since) < MAX_PAUSE,
+                "node {node} has passed /health for {MAX_PAUSE:?} without serving a write"
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Cluster<'_> {
+    /// Requires that these members serve writes for some time, and until each has served one after it. Returns the
+    /// longest pause.
+    pub(crate) fn demand_writes(&mut self, members: &[usize], time: Duration) -> Result<Duration> {
+        let (began, mut longest) = (self.kernel.now(), Duration::ZERO);
+        self.run_until(Duration::MAX / 2, "the members serve", |cluster| {
+            for &node in members {
+                let pause = cluster.kernel.now() - cluster.probes.0[node].write.max(began);
+                ensure!(
+                    pause < MAX_PAUSE,
+                    "node {node} of a healthy majority has served no write for {MAX_PAUSE:?}"
+                );
+                longest = longest.max(pause);
+            }
+            let end = began + time;
+            Ok(cluster.kernel.now() > end && members.iter().all(|&node| cluster.probes.0[node].write > end))
+        })?;
+        Ok(longest)
+    }
+
+    /// Requires that a member answers its liveness probe for some time.
+    pub(crate) fn demand_answers(&mut self, node: usize, time: Duration) -> Result<()> {
+        let began = self.kernel.now();
+        self.run_until(Duration::MAX / 2, "it answers", |cluster| {
+            let silence = cluster.kernel.now() - cluster.probes.0[node].live.max(began);
+            ensure!(
+                silence < MAX_SILENCE,
+                "node {node} has not answered its liveness probe for {MAX_SILENCE:?}"
+            );
+            Ok(cluster.kernel.now() > began + time)
+        })
+    }
+
+    /// Waits until a member passes `/health`, as an operator does between two steps.
+    pub(crate) fn await_health(&mut self, node: usize) -> Result<()> {
+        let began = self.kernel.now();
+        self.run_until(MAX_RECOVERY, &format!("node {node} passes /health"), |cluster| {
+            Ok(cluster.probes.0[node].health > began)
+        })
+    }
+
+    /// Waits until each member is ready, and has served a write.
+    pub(crate) fn await_all_ready(&mut self) -> Result<()> {
+        let began = self.kernel.now();
+        self.all().into_iter().try_for_each(|node| {
+            let left = MAX_RECOVERY.saturating_sub(self.kernel.now() - began).max(MAX_PAUSE);
+            self.run_until(
+                left,
+                &format!("node {node} is ready and serves writes, without any fault"),
+                |cluster| {
+                    let seen = cluster.probes.0[node];
+                    Ok(seen.ready.min(seen.write) > began)
+                },
+            )
+        })
+    }
+}
