@@ -108,6 +108,22 @@ groups:
           summary: "The leader of {{ $labels.job }} changes often."
           runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdfrequentelections
 
+      - alert: KvdMemberPassedOver
+        # The series begins with the first event, which increase() would miss.
+        expr: kvd_passed_over_total unless kvd_passed_over_total == kvd_passed_over_total offset 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} of {{ $labels.job }} was passed over, because it did not take over as leader."
+          runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdmemberpassedover
+
+      - alert: KvdLeaderUnreachable
+        expr: kvd_leader_unreachable == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} hears the leader, but cannot connect to it."
+          runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdleaderunreachable
+
       - alert: KvdNodeLagging
         expr: |
           kvd_applied_version

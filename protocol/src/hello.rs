@@ -32,6 +32,10 @@ pub const ACTORS: u16 = 6;
 /// The first version in which nodes with their own keepers tell each other the settings by which they find a cluster.
 pub const CHARTERS: u16 = 6;
 
+/// The first version in which the nodes of kvd tell each other that they are
+/// [leaderless](crate::peer::PeerMessage::Leaderless).
+pub const VACANCIES: u16 = 6;
+
 /// The first version with users and roles beyond the [first limits](crate::access::Record::protocol).
 pub const ANY_NAMES: u16 = 6;
 

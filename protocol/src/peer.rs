@@ -78,9 +78,9 @@ pub enum PeerMessage<P> {
         /// The epoch.
         epoch: Epoch,
     },
-    /// A member has no live leader. If a quorum of voters reports that, one of them campaigns. Sent only in
-    /// clusters whose voters run their own elections, which depend on it. Repeated while there is no leader;
-    /// needs no reply.
+    /// A member has no live leader. If a quorum of voters reports that, one of them campaigns. Clusters
+    /// whose voters run their own elections depend on it. Others send it only if their nominee is slow to take
+    /// over. Repeated while there is no leader; needs no reply.
     Leaderless {
         /// The sender's promise: the next epoch must be higher.
         promise: Epoch,

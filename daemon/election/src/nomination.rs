@@ -10,7 +10,8 @@ use crate::registry::RegistryError;
 
 impl Coordinator {
     /// Deletes the znodes before that of `address`, if it has one. Their owners enrol again at the tail. Idempotent.
-    pub async fn nominate(&self, address: &str, within: Duration) -> Result<(), RegistryError> {
+    /// Returns their addresses, the lowest first.
+    pub async fn nominate(&self, address: &str, within: Duration) -> Result<Vec<String>, RegistryError> {
         let folder = &format!("{}/election", self.registry.root);
         let attempt = |session: Session| async move {
             let listing = Listing::new(session.children(folder).await?.unwrap_or_default());
@@ -18,7 +19,7 @@ impl Coordinator {
             for candidate in listing.before(address).iter().rev() {
                 session.delete(&format!("{folder}/{}", candidate.name)).await?;
             }
-            Ok(())
+            Ok(listing.before(address).iter().map(|candidate| candidate.address.clone()).collect())
         };
         self.registry.call("nominate a leader", self.stretch(within), attempt).await
     }

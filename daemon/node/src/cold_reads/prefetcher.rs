@@ -47,6 +47,11 @@ impl Prefetcher {
         self.requests == 0
     }
 
+    /// The progress of the disk, while events wait for it.
+    pub(crate) fn progress(&self) -> Option<u64> {
+        (self.requests + self.samples > 0).then(|| self.node.cold_reader.progress())
+    }
+
     /// Whether the replica can evaluate a command without a wait for the disk.
     pub(crate) fn is_resident(&self, command: &Command) -> bool {
         let (state, mut missing) = (self.node.state(), Missing::Nothing);
@@ -155,6 +160,7 @@ impl Missing {
 /// Loads the keys of the events, and returns these to the owner in order.
 async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     while !cold.is_empty() {
+        let shared = Arc::clone(&node);
         let some = node.cold_reader.prefetch_with(lane, move |state, pin| {
             let (mut events, mut expired) = (Vec::with_capacity(cold.len()), 0);
             while let Some(event) = cold.pop_front_if(|_| !pin.is_full()) {
@@ -166,7 +172,7 @@ async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
                         expired += 1;
                     }
                     event => {
-                        load_event(&event, state, pin);
+                        load_event(&event, state, pin, &|| shared.cold_reader.advance());
                         events.push(event);
                     }
                 }
@@ -182,14 +188,17 @@ async fn load(node: Arc<Node>, lane: Lane, mut cold: VecDeque<Event>) {
     }
 }
 
-fn load_event(event: &Event, state: &State, pin: &mut Pin) {
+fn load_event(event: &Event, state: &State, pin: &mut Pin, advance: &dyn Fn()) {
     let mut scans = Vec::new();
     lookups::visit(event, state, &mut |lookup| match lookup {
-        Lookup::Key(key, need) => state.prefetch(key, need, pin),
+        Lookup::Key(key, need) => {
+            state.prefetch(key, need, pin);
+            advance();
+        }
         Lookup::Scan(scan) => scans.push(scan),
     });
     let is_expired = matches!(event, Event::Call(call) if call.deadline <= Instant::now());
     if !scans.is_empty() && !is_expired && !state.fits_cache() {
-        read_ahead(&state.reader(), &scans);
+        read_ahead(&state.reader(), &scans, advance);
     }
 }

@@ -19,22 +19,23 @@ const fn proceed_if(condition: bool) -> ControlFlow<()> {
 }
 
 /// Reads each range up to the first key that fails its test, and all of them up to the limits of a transaction.
-/// Errors are left to the replica's own read.
-pub(super) fn read_ahead(view: &View, scans: &[Scan]) {
+/// Errors are left to the replica's own read. Calls `advance` for each key.
+pub(super) fn read_ahead(view: &View, scans: &[Scan], advance: &dyn Fn()) {
     let mut usage = Usage::default();
     for scan in scans {
         drop(match *scan {
             Scan::Test(test) => {
                 KeyView::scan(view, &test.span, Order::Ascending, test.projection(), &mut |item| {
+                    advance();
                     usage.tested_keys += 1;
                     usage.tested_bytes += item.value.len();
                     proceed_if(usage.is_within_limits() && test.holds_for(Some(&item)))
                 })
             }
             Scan::Delete(span) => {
-                KeyView::scan(view, span, Order::Ascending, Projection::Keys, &mut |_| usage.delete())
+                KeyView::scan(view, span, Order::Ascending, Projection::Keys, &mut |_| usage.delete(advance))
             }
-            Scan::Revoke(lease) => view.attached(lease, None, &mut |_| usage.delete()),
+            Scan::Revoke(lease) => view.attached(lease, None, &mut |_| usage.delete(advance)),
         });
         if !usage.is_within_limits() {
             return;
@@ -47,7 +48,7 @@ pub(super) fn read_ahead(view: &View, scans: &[Scan]) {
 pub(super) fn read_leases_ahead(view: &View, mut batch: LeaseBatch) {
     let until = Instant::now() + LEASE_BATCH_TIME;
     let last = batch.leases.iter().position(|&lease| {
-        read_ahead(view, &[Scan::Revoke(lease)]);
+        read_ahead(view, &[Scan::Revoke(lease)], &|| {});
         until <= Instant::now()
     });
     batch.leases.truncate(last.map_or(usize::MAX, |last| last + 1));
@@ -68,7 +69,8 @@ impl Usage {
             && Limit::ChangedKeys.check(self.deleted_keys).is_ok()
     }
 
-    fn delete(&mut self) -> ControlFlow<()> {
+    fn delete(&mut self, advance: &dyn Fn()) -> ControlFlow<()> {
+        advance();
         self.deleted_keys += 1;
         proceed_if(self.is_within_limits())
     }

@@ -54,6 +54,7 @@ pub(crate) struct Metrics {
     read_conflicts: Counter,
     elections: Counter,
     impeachments: Counter,
+    passed_over: Family<Member, Counter>,
     gave_up: Counter,
     epochs_opened: Counter,
     stood_down: Counter,
@@ -77,6 +78,7 @@ pub(crate) struct Metrics {
     disk_free: Gauge<u64, AtomicU64>,
     disk_full: Gauge,
     disk_stalled: Gauge,
+    leader_unreachable: Gauge,
     data: Family<Part, Gauge<u64, AtomicU64>>,
     zookeeper: Gauge,
     keeper_leader: Gauge,
@@ -91,6 +93,11 @@ struct Operation {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct Part {
     part: &'static str,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct Member {
+    member: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
@@ -179,6 +186,12 @@ impl Metrics {
                 r,
                 "impeachments",
                 "Times that this node deposed a leader that a majority could not reach",
+            ),
+            passed_over: add(r, "passed_over", "Times that this node passed over a member in an election"),
+            leader_unreachable: add(
+                r,
+                "leader_unreachable",
+                "1 while this node cannot pass writes to the leader",
             ),
             gave_up: add(
                 r,
@@ -322,6 +335,11 @@ impl Metrics {
         self.impeachments.inc();
     }
 
+    /// This node passed over the member at this address, which had not taken over.
+    pub(crate) fn passed_over(&self, address: &str) {
+        self.passed_over.get_or_create(&Member { member: address.to_owned() }).inc();
+    }
+
     /// This node stepped down because it is degraded.
     pub(crate) fn gave_up(&self) {
         self.gave_up.inc();
@@ -376,6 +394,7 @@ impl Metrics {
     /// The replica's new status.
     pub(crate) fn replica(&self, status: &Status) {
         self.disk_stalled.set(status.stall.is_some().into());
+        self.leader_unreachable.set(status.leader_unreachable.into());
         self.quarantined.set(status.damaged.into());
         self.leader.set((status.role == NodeRole::Leader).into());
         self.committed.set(status.committed_version.get());

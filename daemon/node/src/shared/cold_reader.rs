@@ -1,6 +1,7 @@
 //! Reads keys on blocking threads, so that no task waits for the disk (docs/design/storage.md#cold-reads).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -37,6 +38,8 @@ pub(crate) struct ColdReader {
     metrics: Arc<Metrics>,
     /// The free slots of each lane.
     lanes: [Arc<Semaphore>; 2],
+    /// Counts the loads that have ended, and the steps of long ones.
+    steps: AtomicU64,
 }
 
 /// Loaded rows. They stay in memory, and take a slot of their lane, until this is dropped.
@@ -48,7 +51,18 @@ pub(crate) struct Prefetched {
 
 impl ColdReader {
     pub(super) fn new(state: State, tasks: Tasks, metrics: Arc<Metrics>) -> Self {
-        Self { state, tasks, metrics, lanes: [(); 2].map(|()| Arc::new(Semaphore::new(SLOTS))) }
+        let lanes = [(); 2].map(|()| Arc::new(Semaphore::new(SLOTS)));
+        Self { state, tasks, metrics, lanes, steps: AtomicU64::new(0) }
+    }
+
+    /// A number that changes for as long as the disk answers.
+    pub(crate) fn progress(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
+    /// A load has read something.
+    pub(crate) fn advance(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Runs `load`, which reads a few keys, on a blocking thread as soon as a slot is free.
@@ -66,7 +80,10 @@ impl ColdReader {
             drop(sender.send((result, Prefetched { _pin: pin, _slot: slot })));
         });
         match loaded.await {
-            Ok(loaded) => loaded,
+            Ok(loaded) => {
+                self.advance();
+                loaded
+            }
             // The runtime is shutting down.
             Err(_) => std::future::pending().await,
         }

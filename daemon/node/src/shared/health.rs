@@ -18,6 +18,9 @@ pub(crate) const CONNECTED: &str = "connected";
 /// How long a difference between states is reported. They are compared again in the meantime.
 const DIFFERENCE_REPORTED_FOR: Duration = Duration::from_secs(300);
 
+/// The owner reports many times a second, unless it is blocked.
+const MAX_REPORT_AGE: Duration = Duration::from_secs(5);
+
 /// A node with its own keeper dials its peers several times within this.
 const MESH_DIALS_WITHIN: Duration = Duration::from_secs(10);
 
@@ -32,6 +35,8 @@ pub(crate) struct Health {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Published {
     pub(super) replica: Option<(Status, Timestamp)>,
+    /// When the owner reported that.
+    pub(super) reported: Option<Instant>,
     pub(super) zookeeper: &'static str,
     pub(super) forming: String,
     /// Advice for the operator, if the node waits for a cluster of which too few members are left.
@@ -49,6 +54,13 @@ pub(super) struct Published {
     /// As long as this node leads: the replicas whose states were found to differ, and when that was last
     /// found.
     undecided: Option<(String, Instant)>,
+}
+
+impl Published {
+    /// Whether the owner has been in one step for so long that its last report no longer counts.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.reported.is_some_and(|at| at.elapsed() > MAX_REPORT_AGE)
+    }
 }
 
 /// Damage that was found on the disk.
@@ -78,7 +90,9 @@ impl Health {
             self.damage_repaired(None);
         }
         self.metrics.replica(&status);
-        self.change(|published| published.replica = Some((status, now)));
+        self.change(|published| {
+            (published.replica, published.reported) = (Some((status, now)), Some(Instant::now()))
+        });
     }
 
     /// The election reports the state of the ZooKeeper session.

@@ -63,6 +63,9 @@ impl Node {
         if self.stopping.is_cancelled() {
             return STOPPING.to_owned();
         }
+        if published.is_outdated() {
+            return "this node is blocked, probably by its disk".to_owned();
+        }
         if self.availability.is_drained() {
             return "this node is drained: it serves no clients and declines leadership (kvctl drain --undo ends that)".to_owned();
         }
@@ -101,6 +104,12 @@ impl Node {
         let silence = now.since(status.leader_heard);
         if silence > LEADER_SILENCE {
             return format!("the leader has not been heard for {} s", silence.as_secs());
+        }
+        if status.leader_unreachable {
+            let leader = self.topology.address_of(status.promise.node()).unwrap_or_default();
+            return format!(
+                "this node hears the leader {leader}, but cannot connect to it, so it serves no writes"
+            );
         }
         if self.availability.is_cut_off() {
             return "this node cannot reach a majority of the members".to_owned();
@@ -143,13 +152,16 @@ impl Node {
 
     /// Like [`is_ready`](Self::is_ready), but writes may still wait for a second voter.
     pub(crate) fn serves_reads(&self) -> bool {
+        let published = self.health.published();
         self.availability.check(Service::Full).is_ok()
+            && !published.is_outdated()
             && !awaits_founders(&self.topology.configurations().committed)
-            && self.health.published().replica.is_some_and(|(status, now)| {
+            && published.replica.is_some_and(|(status, now)| {
                 status.leader.is_some()
                     && now.since(status.leader_heard) <= LEADER_SILENCE
                     && !status.restoring
                     && status.stall.is_none()
+                    && !status.leader_unreachable
             })
     }
 

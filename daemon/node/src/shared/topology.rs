@@ -35,6 +35,7 @@ pub(crate) struct Topology {
     majority: AtomicUsize,
     awaits_move: AtomicBool,
     leadership: watch::Sender<Leadership>,
+    is_dialing_leader: AtomicBool,
     /// The nodes whose last link showed an older release, with their protocol versions (docs/design/upgrades.md).
     older_peers: RwLock<BTreeMap<NodeId, u16>>,
     /// The addresses of the other members.
@@ -129,6 +130,7 @@ impl Topology {
             majority: AtomicUsize::new(0),
             awaits_move: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership::Unknown),
+            is_dialing_leader: AtomicBool::new(false),
             older_peers: RwLock::default(),
             address_book: Arc::default(),
             client_urls: watch::Sender::new(None),
@@ -210,6 +212,15 @@ impl Topology {
 
     pub(crate) fn has_leader(&self) -> bool {
         *self.leadership.borrow() != Leadership::Unknown
+    }
+
+    /// Whether the forwarder is trying to connect to the leader.
+    pub(crate) fn is_dialing_leader(&self) -> bool {
+        self.is_dialing_leader.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_dialing_leader(&self, is_dialing: bool) {
+        self.is_dialing_leader.store(is_dialing, Ordering::Relaxed);
     }
 
     pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {

@@ -11,6 +11,7 @@ use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
 
 use super::catch_up::CatchUpDeadline;
 use super::errands::Errand;
+use super::vacancy::Vacancy;
 use crate::peers::Mesh;
 use crate::shared::{CONNECTED, Node};
 
@@ -54,6 +55,9 @@ pub(super) struct Election {
     /// Since when this node has waited for ZooKeeper while nobody leads.
     stuck_since: Option<Timestamp>,
     catch_up: CatchUpDeadline,
+    vacancy: Vacancy,
+    /// Whether this node was stalled at the last tick.
+    is_stalled: bool,
     /// Set if the node runs its own keeper.
     mesh: Option<Arc<Mesh>>,
     /// The promised epoch, and since when.
@@ -78,6 +82,8 @@ impl Election {
             idle_since: Timestamp::ZERO,
             stuck_since: None,
             catch_up: CatchUpDeadline::default(),
+            vacancy: Vacancy::default(),
+            is_stalled: false,
             mesh: None,
             promised: (Epoch::ZERO, Timestamp::ZERO),
             silent: None,
@@ -155,7 +161,7 @@ impl Election {
             // While ZooKeeper is unavailable, no successor could be elected, and a degraded leader is better
             // than none. If this node was re-elected after stepping down, the nodes with better disks are not
             // taking over, and each further attempt would cost an election.
-            Notice::Degraded(Degraded::DiskFull | Degraded::LogUnreadable)
+            Notice::Degraded(Degraded::DiskFull | Degraded::LogUnreadable | Degraded::ReadsStalled(_))
                 if self.node.health.stepped_down_within(RESIGN_COOLDOWN) =>
             {
                 None
@@ -174,7 +180,7 @@ impl Election {
             }
             Notice::Established { .. } | Notice::Following { .. } => {
                 self.node.health.clear_degraded();
-                self.catch_up = CatchUpDeadline::default();
+                (self.catch_up, self.vacancy) = (CatchUpDeadline::default(), Vacancy::default());
                 None
             }
             _ => None,
@@ -183,18 +189,28 @@ impl Election {
 
     /// Handles the passing of time. Tells the coordination whether to let the current leader enrol first.
     /// Takes over if this node's znode is the lowest and nobody has led for a while, for instance because a
-    /// resignation failed. Begins a new session if the election makes no progress.
+    /// resignation failed. Passes over a nominee that does not take over, and begins a new session if even that
+    /// makes no progress.
     pub(super) fn tick(&mut self, status: &Status, now: Timestamp) -> Option<ElectionAction> {
         let heard = status.leader.filter(|_| now.since(status.leader_heard) < INCUMBENT_SILENCE);
         let incumbent = self
             .incumbent(status, heard, now)
-            .filter(|&leader| leader != self.node.id)
+            .filter(|&leader| leader != self.node.id && status.turn.is_none())
             .and_then(|leader| self.node.topology.candidate_address(leader));
         self.coordinator.set_enrolment(match incumbent {
             _ if status.membership != Membership::Voter || self.declines(status) => EnrolPolicy::NEVER,
             Some(incumbent) => EnrolPolicy::Wait { incumbent, at_most: self.grace },
             None => EnrolPolicy::Enrol,
         });
+        // The node behind this one is then the next in line, which deposes a leader at once.
+        if !std::mem::replace(&mut self.is_stalled, status.stall.is_some()) && self.is_stalled {
+            self.resign();
+        }
+        let may_pass = !self.is_lowest && !self.declines(status) && self.node.health.has_zookeeper();
+        let turn = status.turn.filter(|_| may_pass).map(|turn| self.coordinator.stretch(turn));
+        if self.vacancy.tick(turn, now) {
+            self.errands.push(Errand::PassOver);
+        }
         let is_idle =
             self.is_lowest && !self.allocating && !self.resigning && status.role == NodeRole::Follower;
         if heard.is_some() || !is_idle {
@@ -327,7 +343,7 @@ impl Election {
     }
 
     fn resign(&mut self) {
-        let has_znode = self.is_lowest || self.is_leaving();
+        let has_znode = self.is_lowest || self.is_leaving() || self.is_stalled;
         if has_znode && !std::mem::replace(&mut self.resigning, true) {
             self.errands.push(Errand::Resign);
         }
@@ -352,6 +368,10 @@ fn describe(degraded: &Degraded) -> String {
         Degraded::DiskFull => "the disk is nearly full, and another node has free space".to_owned(),
         Degraded::LogUnreadable => "the log cannot be read for a member that lags".to_owned(),
         Degraded::LogStalled(time) => format!("the log has not synced for {} ms", time.as_millis()),
+        Degraded::StateStalled(time) => {
+            format!("the state has applied nothing for {} ms, unlike those of the others", time.as_millis())
+        }
+        Degraded::ReadsStalled(time) => format!("no key has come from the disk for {} ms", time.as_millis()),
     }
 }
 

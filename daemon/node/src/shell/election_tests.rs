@@ -59,6 +59,8 @@ fn status(role: NodeRole) -> Status {
         restoring: false,
         damaged: false,
         stall: None,
+        leader_unreachable: false,
+        turn: None,
         reachable: 1,
         membership: Membership::Voter,
     }
@@ -139,6 +141,33 @@ async fn a_stalled_node_declines_its_election() {
     let stalled = Status { stall: Some(quorumkv_replica::Stall::Log), ..status(NodeRole::Follower) };
     election.on_event(ElectionEvent::Elected, &stalled);
     assert_eq!(election.take_errands(), [Errand::Resign]);
+}
+
+#[tokio::test]
+async fn a_stalled_node_leaves_its_place_in_the_line_once() {
+    let (election, _directory) = &mut elected();
+    let stalled = Status { stall: Some(quorumkv_replica::Stall::State), ..status(NodeRole::Follower) };
+    election.on_event(ElectionEvent::Unseated, &stalled);
+    assert_eq!(errands_at(election, &stalled, 1), [Errand::Resign]);
+    election.on_resigned(true, &stalled);
+    assert_eq!(errands_at(election, &stalled, 2), []);
+}
+
+#[tokio::test]
+async fn a_nominee_is_passed_over_and_the_next_one_gets_more_time() {
+    let (election, _directory) = &mut elected();
+    let waiting = Status { turn: Some(Duration::from_secs(1)), ..status(NodeRole::Follower) };
+    election.on_event(ElectionEvent::Unseated, &waiting);
+    let passes = |election: &mut Election, seconds: std::ops::Range<u64>| {
+        seconds
+            .filter(|&at| errands_at(election, &waiting, at).contains(&Errand::PassOver))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(passes(election, 0..5), [0; 0], "without a session, the nominee could not act either");
+    election.node.health.set_zookeeper(CONNECTED);
+    assert_eq!(passes(election, 5..13), [6, 8, 12]);
+    election.on_notice(&Notice::Following { epoch: Epoch::ZERO }, &status(NodeRole::Follower));
+    assert_eq!(passes(election, 20..22), [21]);
 }
 
 #[tokio::test]

@@ -7,13 +7,16 @@ use kvd_election::{AllocateEpochError, Coordinator};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
-use crate::shared::{Done, Node};
+use crate::shared::{Done, MilestoneKind, Node};
 
 /// The timeout of a request, unless ZooKeeper is known to be slow.
 const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for leaving the election, which delays the node's exit.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout for passing over other nodes. A late success would unseat a leader that was elected meanwhile.
+const PASS_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before a request that ZooKeeper did not execute is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -27,6 +30,8 @@ pub(super) enum Errand {
     Resign,
     /// Delete the znode of the leader at this address, if this node is the next in line.
     Depose(String),
+    /// Delete all znodes before this node's.
+    PassOver,
     /// Begin a new session, possibly at another server.
     RenewSession,
 }
@@ -42,6 +47,7 @@ impl Errand {
                     depose(&shared, &coordinator, address).await;
                     Done::Deposed
                 }
+                Self::PassOver => return pass_over(&shared, &coordinator).await,
                 Self::RenewSession => return coordinator.renew_session(),
             };
             let _ = done.send(ended);
@@ -78,6 +84,27 @@ async fn resign(coordinator: &Coordinator) -> bool {
         }
     }
     resigned.is_ok()
+}
+
+async fn pass_over(node: &Node, coordinator: &Coordinator) {
+    match coordinator.nominate(&node.address, PASS_OVER_TIMEOUT).await {
+        Ok(passed) => {
+            // The others have only waited behind the first that was to take over.
+            let leader = node.topology.leadership();
+            let is_nominee = |address: &&String| leader.address() != Some(address.as_str());
+            if let Some(member) = passed.iter().find(is_nominee).or(passed.first()) {
+                tracing::warn!(member, "passed over a member in the election: it has not taken over in time");
+                node.metrics.passed_over(member);
+                node.timeline.record(
+                    MilestoneKind::Trouble,
+                    member,
+                    "was passed over in an election".to_owned(),
+                    None,
+                );
+            }
+        }
+        Err(error) => tracing::warn!("cannot pass over the members before this one in the election: {error}"),
+    }
 }
 
 async fn depose(node: &Node, coordinator: &Coordinator, address: String) {

@@ -24,6 +24,7 @@ mod rollback_detection;
 mod run;
 mod succession;
 mod takeover;
+mod vacancy;
 
 pub use error::{REMOVED, RunError};
 pub use run::run;

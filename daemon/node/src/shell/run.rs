@@ -362,6 +362,7 @@ impl Start {
         let settings = Settings {
             heartbeat: self.config.heartbeat,
             failover: self.config.failover_timeout,
+            patience: Settings::patience_for(self.config.failover_timeout),
             age_probe: Some(self.config.heartbeat),
             caches_only_as_leader: true,
             protocol: VERSIONS.highest,

@@ -542,6 +542,14 @@ mutants! {
     FirstWritePrecedesUpgrade,
     /// A restoring follower whose log differs gives up the pull.
     RestoringGivesUp,
+    /// A leader stays although its log or its state stands still, and those of the others do not.
+    StalledLeaderStays,
+    /// A leader that stands still steps down although the others are as slow.
+    LeaderJudgedAlone,
+    /// A voter trusts a leader that it hears, but to which it can pass no write.
+    UnreachableLeaderTrusted,
+    /// Nobody passes over a nominee that does not take over.
+    NomineeAwaited,
     /// A chunk that is still on its way is sent again.
     SlowChunksRepeated,
     /// An append that is still on its way is sent again.

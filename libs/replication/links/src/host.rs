@@ -226,6 +226,8 @@ pub fn log_step_down(cause: Degraded) {
         }
         Degraded::DiskFull => tracing::warn!("stepping down: the disk is nearly full"),
         Degraded::LogUnreadable => tracing::warn!("stepping down: the log cannot be read"),
-        Degraded::LogStalled(_) => tracing::warn!("stepping down: the disk is unresponsive"),
+        Degraded::LogStalled(_) | Degraded::StateStalled(_) | Degraded::ReadsStalled(_) => {
+            tracing::warn!("stepping down: the disk is unresponsive");
+        }
     }
 }

@@ -18,6 +18,7 @@ use crate::effects::{Degraded, Notice, PersistId};
 use crate::input::Election;
 use crate::leader::Leader;
 use crate::machine::Machine;
+use crate::pace::TOLERATED_RATIO;
 use crate::pull::Puller;
 use crate::time::Timestamp;
 
@@ -228,7 +229,12 @@ impl Candidate {
             Election::External => core.syncs.waiting(core.now),
             Election::BuiltIn => core.syncs.waiting(core.now).max(puller.waiting(core.now)),
         };
-        let limit = settings.sync_stall + core.syncs.stall_allowance(None);
+        let mut limit = settings.sync_stall + core.syncs.stall_allowance(None);
+        // Each promise has taken a sync, so these voters have shown how long one takes. A snapshot needs more.
+        let has_promised = |voter| voter != core.me && self.grants.contains_key(&voter);
+        if core.configuration().is_quorum(has_promised) && puller.waiting(core.now).is_zero() {
+            limit = limit.min(settings.patience.saturating_add(core.syncs.promise_time() * TOLERATED_RATIO));
+        }
         (stalled.min(waited) >= limit).then_some(Degraded::LogStalled(stalled))
     }
 

@@ -21,6 +21,7 @@ use crate::integrity::Integrity;
 use crate::log::{Log, footprint};
 use crate::machine::Machine;
 use crate::outbox::Outbox;
+use crate::stall::Stall;
 use crate::sync_times::SyncTimes;
 use crate::time::Timestamp;
 use crate::waiting::Waiting;
@@ -64,6 +65,10 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) disk_full: bool,
     /// When this node last asked to step down for a fault of its disk that would not keep it from being elected.
     pub(crate) disk_failed: Option<Timestamp>,
+    /// The progress of the shell's reads from the disk, while requests wait for them.
+    pub(crate) loading: Option<u64>,
+    /// The stage for which this node last asked to step down, and the position at which that stood still.
+    pub(crate) stalled_at: Option<(Stall, u64)>,
     pub(crate) waiting: Waiting,
     /// Writes received during the takeover, and large writes that await admission.
     pub(crate) queued: Vec<(Token, M::Request, Timestamp)>,
@@ -122,6 +127,8 @@ impl<M: Machine> Core<M> {
             restored_from_copies: false,
             disk_full: false,
             disk_failed: None,
+            loading: None,
+            stalled_at: None,
             waiting: Waiting::default(),
             queued: Vec::new(),
             bodies: BytesMut::new(),

@@ -395,7 +395,11 @@ pub enum Degraded {
     },
     /// The leader's log has not synced for this long, or a candidate's snapshot has waited as long for the disk.
     LogStalled(Duration),
-    /// The leader keeps failing to read entries that a replica lacks, while another voter is up to date.
+    /// The leader has applied nothing for this long, while the others have.
+    StateStalled(Duration),
+    /// The keys that the leader's requests need have not come from its disk for this long.
+    ReadsStalled(Duration),
+    /// The leader's reads of entries that a replica lacks fail or hang, while another voter is up to date.
     LogUnreadable,
     /// The leader's disk is nearly full, while an up-to-date voter has free space.
     DiskFull,

@@ -6,6 +6,9 @@
 //! disruption after a partition. Learners announce too, because another node's log may already contain their
 //! promotion. For the same reason, a member also replies to a non-voter with a better log.
 //!
+//! An external election needs these announcements only if its nominee does not take over. They then decide which
+//! voter [passes over it](Candidacy::turn).
+//!
 //! This affects liveness only. A candidate adopts the best log before it leads, and concurrent candidates are
 //! ordered by their epochs.
 
@@ -13,10 +16,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
+use quorumkv_protocol::hello::VACANCIES;
 use quorumkv_protocol::peer::PeerMessage;
 use quorumkv_protocol::{EntryId, Epoch, NodeId};
 
 use crate::core::Core;
+use crate::input::Election;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
@@ -45,6 +50,10 @@ pub(crate) struct Candidacy {
     announced: Option<Timestamp>,
     /// Since when a quorum has no leader.
     since: Option<Timestamp>,
+    /// Since when this member has waited for an external election.
+    waiting: Option<Timestamp>,
+    /// How long it lets the nominee of that election try, while a quorum has no leader.
+    pub(crate) turn: Option<Duration>,
 }
 
 impl Candidacy {
@@ -63,9 +72,24 @@ impl Candidacy {
         self.others.insert(from, (last, core.now));
     }
 
-    /// Announces that this voter is leaderless, if it is. Returns the epoch to campaign for when its turn has
-    /// come.
-    pub(crate) fn poll<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
+    /// Watches an external election. Most take less than the first half of the patience, and cause no message.
+    pub(crate) fn watch<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) {
+        let (now, half) = (core.now, core.settings.patience / 2);
+        self.waiting = is_leaderless.then(|| self.waiting.unwrap_or(now));
+        // A voter whose own sync is pending could do no better than a nominee that waits for one.
+        let is_due =
+            self.waiting.is_some_and(|since| now.since(since) >= half) && core.syncs.waiting(now) < half;
+        let reaches_quorum = |core: &Core<M>| {
+            core.configuration().is_quorum(|voter| voter == core.me || core.links.contains(&voter))
+        };
+        let rank =
+            self.rank(core, mutant!(NomineeAwaited => false, else is_due)).filter(|_| reaches_quorum(core));
+        self.turn = rank.map(|better| (half + core.syncs.append_allowance(now)) * (better + 1));
+    }
+
+    /// Announces that this member is leaderless, if it is. If a quorum is, returns how many of those voters precede
+    /// this one.
+    fn rank<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<u32> {
         if !is_leaderless {
             (self.announced, self.since) = (None, None);
             return None;
@@ -81,12 +105,18 @@ impl Candidacy {
             self.since = None;
             return None;
         }
-        let since = *self.since.get_or_insert(core.now);
-        let heartbeat = core.settings.heartbeat;
         let mine = (core.log.last_id(), core.me);
         let is_better =
             |voter: NodeId| self.others.get(&voter).is_some_and(|(last, _)| (*last, voter) > mine);
-        let better = u32::try_from(configuration.count(is_better)).unwrap_or(u32::MAX);
+        Some(u32::try_from(configuration.count(is_better)).expect("there are few voters"))
+    }
+
+    /// Announces that this voter is leaderless, if it is. Returns the epoch to campaign for when its turn has
+    /// come.
+    pub(crate) fn poll<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
+        let better = self.rank(core, is_leaderless)?;
+        let since = *self.since.get_or_insert(core.now);
+        let (heartbeat, configuration) = (core.settings.heartbeat, core.configurations.latest());
         // A voter that is connected and has not announced yet may have the best log.
         let is_silent = |voter: NodeId| core.links.contains(&voter) && !self.others.contains_key(&voter);
         let pause = if configuration.count(is_silent) > 0 { heartbeat } else { Duration::ZERO };
@@ -109,7 +139,11 @@ impl Candidacy {
             (*their_last > last && voters.iter().all(|voter| voter.node != *node)).then_some(*node)
         });
         let receivers = voters.iter().map(|voter| voter.node).chain(maybe_promoted);
-        for node in receivers.filter(|node| core.links.contains(node)) {
+        let expects = |node: &NodeId| {
+            core.settings.election == Election::BuiltIn
+                || core.peer_protocols.get(node).is_some_and(|&spoken| spoken >= VACANCIES)
+        };
+        for node in receivers.filter(|node| core.links.contains(node) && expects(node)) {
             core.out.send(node, PeerMessage::Leaderless { promise, last });
         }
     }

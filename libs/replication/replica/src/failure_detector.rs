@@ -10,6 +10,8 @@
 //! life. A single node's suspicion has no effect, and a node does not count its own pause as silence of the
 //! leader.
 //!
+//! A leader that is heard, but to which the shell can open no connection for writes, is suspected too.
+//!
 //! This affects liveness only. A leader that was merely slow is fenced by its successor's epoch.
 
 use std::collections::BTreeMap;
@@ -22,6 +24,7 @@ use quorumkv_protocol::{Epoch, NodeId};
 use crate::core::Core;
 use crate::effects::Notice;
 use crate::machine::Machine;
+use crate::stall::StallTimer;
 use crate::time::Timestamp;
 
 /// How often a suspicion and the resulting notice are repeated.
@@ -32,6 +35,9 @@ const SUSPICION_LIFETIME: Duration = Duration::from_millis(350);
 
 /// A longer gap between ticks means that this node was paused.
 const OWN_STALL: Duration = Duration::from_millis(100);
+
+/// The patience with unreachable leaders doubles at most this often.
+const MAX_DOUBLINGS: u32 = 6;
 
 /// When a follower last heard from the leader; zero if not since its promise, and `None` in other roles.
 pub(crate) type LastHeard = Option<Timestamp>;
@@ -53,13 +59,21 @@ pub(crate) struct FailureDetector {
     announced: Option<Timestamp>,
     /// When [`Notice::Depose`] was last emitted.
     deposed: Option<Timestamp>,
+    /// Whether the shell is trying to connect to the leader.
+    pub(crate) is_dialing: bool,
+    /// Runs while it does, and the leader is heard.
+    unreached: StallTimer,
+    /// Whether that has lasted for longer than the patience, and for how many leaders in a row before this one.
+    is_unreachable: bool,
+    unreachable_before: u32,
 }
 
 impl FailureDetector {
     /// Resets the detector for a newly promised epoch.
     pub(crate) fn begin(&mut self, now: Timestamp) {
         let Self { ticked, awake, .. } = *self;
-        *self = Self { last_activity: now, ticked, awake, ..Self::default() };
+        let unreachable_before = self.unreachable_before + u32::from(self.is_unreachable);
+        *self = Self { last_activity: now, ticked, awake, unreachable_before, ..Self::default() };
     }
 
     /// Records a sign of life from the leader or candidate of the promised epoch.
@@ -103,6 +117,29 @@ impl FailureDetector {
         self.ticked = now;
     }
 
+    /// Measures for how long the leader is heard but not reached. Keepalives do not count, since a leader that is
+    /// busy accepts no connection either.
+    pub(crate) fn tick_reach<M: Machine>(&mut self, core: &Core<M>, heard: LastHeard) {
+        let settings = &core.settings;
+        let is_heard =
+            heard.is_some_and(|heard| heard != Timestamp::ZERO && core.now.since(heard) < settings.failover);
+        self.unreached.tick(core.now, (self.is_dialing && is_heard).then_some(0), settings);
+        // If more leaders were unreachable than a minority has members, the next one will hardly do better.
+        let minority = u32::try_from(core.configuration().voters.len() / 2).unwrap_or(u32::MAX);
+        let doublings = self.unreachable_before.saturating_sub(minority).min(MAX_DOUBLINGS);
+        let is_overdue = self.unreached.elapsed() >= settings.patience.saturating_mul(1 << doublings);
+        self.is_unreachable = self.is_dialing && (self.is_unreachable || is_overdue);
+        // The shell reports a little later that it dials a new leader.
+        if is_heard && !self.is_dialing && core.now.since(self.last_activity) >= settings.patience {
+            self.unreachable_before = 0;
+        }
+    }
+
+    /// Whether this node can pass no write to the leader that it hears.
+    pub(crate) const fn is_unreachable(&self) -> bool {
+        self.is_unreachable
+    }
+
     /// Announces this node's suspicion, if it has one and the announcement is due.
     pub(crate) fn suspect<M: Machine>(&mut self, core: &mut Core<M>, heard: LastHeard) {
         if !self.suspects_leader(core, heard) {
@@ -140,7 +177,7 @@ impl FailureDetector {
             && heard.is_some_and(|heard| is_sole_voter || self.has_failed(core, heard))
     }
 
-    /// Whether the node of the promised epoch has timed out, or its process is dead.
+    /// Whether the node of the promised epoch has timed out, takes no writes, or its process is dead.
     fn has_failed<M: Machine>(&self, core: &Core<M>, heard: Timestamp) -> bool {
         let Self { last_activity, refused, awake, .. } = *self;
         let awaits_takeover = heard == Timestamp::ZERO && core.promise.node() != core.me;
@@ -150,7 +187,9 @@ impl FailureDetector {
         let heard = heard.max(last_activity);
         let is_refused = refused.is_some_and(|refused| refused >= heard);
         let is_silent = core.now.since(heard.max(awake)) >= core.settings.failover + allowance;
-        (is_refused && !core.links.contains(&core.promise.node())) || is_silent
+        (is_refused && !core.links.contains(&core.promise.node()))
+            || is_silent
+            || mutant!(UnreachableLeaderTrusted => false, else self.is_unreachable)
     }
 
     /// Deposes the leader if a quorum of voters, including this node, suspects it.

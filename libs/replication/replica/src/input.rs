@@ -65,6 +65,10 @@ pub enum Input<P = Mutation, R = Proposal> {
     OnlyCopies,
     /// Whether the disk of this node is nearly full.
     DiskFull(bool),
+    /// Whether the shell is trying to open its connection for writes to the leader.
+    Dialing(bool),
+    /// While requests wait for keys from the disk: a number that changes whenever such a read advances.
+    Loading(Option<u64>),
     /// A client's write.
     Write {
         /// Identifies the request.
@@ -219,6 +223,9 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// How long a leader may be silent before a follower suspects it: several heartbeats.
     pub failover: Duration,
+    /// How long writes may make no progress through a leader or candidate, beyond what slow disks explain,
+    /// before another voter takes over. It exceeds `failover`.
+    pub patience: Duration,
     /// How long a request to a peer may go unanswered before it is sent again.
     pub resend: Duration,
     /// How long a leader may lack a quorum before it reports itself as degraded.
@@ -278,12 +285,21 @@ pub struct Settings {
     pub lowest_protocol: u16,
 }
 
+impl Settings {
+    /// The [patience](Self::patience) that suits a [failover timeout](Self::failover).
+    #[must_use]
+    pub fn patience_for(failover: Duration) -> Duration {
+        Self::default().patience.max(failover + failover / 2)
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         Self {
             election: Election::External,
             heartbeat: Duration::from_millis(100),
             failover: Duration::from_millis(500),
+            patience: Duration::from_millis(1500),
             resend: Duration::from_millis(500),
             quorum_silence: Duration::from_secs(3),
             sync_stall: Duration::from_secs(5),

@@ -15,8 +15,10 @@ use crate::comparison::Comparison;
 use crate::core::Core;
 use crate::effects::{Degraded, Notice, Reply, Token};
 use crate::machine::{Machine, Request};
+use crate::pace::Pace;
 use crate::progress::{Phase, Progress};
 use crate::rounds::Rounds;
+use crate::stall::{Stall, StallTimer};
 use crate::time::Timestamp;
 
 /// The leader of an epoch.
@@ -33,6 +35,7 @@ pub(crate) struct Leader {
     warned: Timestamp,
     /// The end of the last pause that excuses a stall of the log.
     resumed: Timestamp,
+    pace: Pace,
     pub(crate) in_flight: InFlightValues,
     pub(crate) comparison: Comparison,
 }
@@ -56,6 +59,7 @@ impl Leader {
             rounds: Rounds::default(),
             warned: now,
             resumed: now,
+            pace: Pace::default(),
             in_flight: InFlightValues::default(),
             comparison: Comparison::new(compared),
         }
@@ -274,6 +278,7 @@ impl Leader {
         {
             progress.confirmed = progress.confirmed.max(mutant!(LeaseFromAnswer => core.now, else sent));
         }
+        progress.applied = reply.applied;
         progress.disk_full = reply.disk_full;
         progress.damaged = reply.damaged;
         if let Some(compared) = reply.compared {
@@ -329,6 +334,7 @@ impl Leader {
             }
             self.send_heartbeats(core);
         }
+        self.check_pace(core);
         self.check_own_health(core);
     }
 
@@ -359,7 +365,27 @@ impl Leader {
         confirmed[configuration.quorum() - 1]
     }
 
-    /// Reports whether this leader is degraded.
+    /// Reports a stage of this leader's writes that stands still, while the others could do without this node.
+    fn check_pace<M: Machine>(&mut self, core: &mut Core<M>) {
+        let allowance = core.syncs.stall_allowance(self.latency_of_others(core));
+        let limit = core.settings.patience.saturating_add(allowance);
+        if let Some(lagging) = self.progress.values_mut().find(|peer| peer.read.elapsed() >= limit) {
+            lagging.read = StallTimer::IDLE;
+            self.report_unreadable(core);
+        }
+        // A full disk has its own rule, which looks for a successor with space.
+        let overdue = self.pace.tick(core, &self.progress, allowance).filter(|_| !core.disk_full);
+        let Some((stage, waited)) = overdue else { return };
+        core.stalled_at = stage.position(core).map(|position| (stage, position));
+        (core.disk_failed, self.warned) = (Some(core.now), core.now);
+        core.out.notice(Notice::Degraded(match stage {
+            Stall::Log => Degraded::LogStalled(waited),
+            Stall::State => Degraded::StateStalled(waited),
+            Stall::Reads => Degraded::ReadsStalled(waited),
+        }));
+    }
+
+    /// Reports a leader without a quorum or without space, and one whose log stalls while no quorum is ahead of it.
     fn check_own_health<M: Machine>(&mut self, core: &mut Core<M>) {
         let silence = core.settings.quorum_silence;
         let configuration = core.configurations.latest();

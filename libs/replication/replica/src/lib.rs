@@ -38,6 +38,7 @@ mod machine;
 mod machine_turn;
 mod membership;
 mod outbox;
+mod pace;
 mod progress;
 mod proposal;
 mod proposal_request;

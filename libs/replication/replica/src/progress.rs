@@ -21,6 +21,8 @@ const SMALL_BYTES: usize = 8 << 10;
 pub(crate) struct Progress {
     /// Everything up to here is durable there and equal to the leader's log.
     pub(crate) matched: LogIndex,
+    /// The last index that its state has applied, as last reported.
+    pub(crate) applied: LogIndex,
     /// The next index to send.
     pub(crate) next: LogIndex,
     pub(crate) phase: Phase,
@@ -44,6 +46,8 @@ pub(crate) struct Progress {
     pub(crate) confirmed: Timestamp,
     /// Whether entries for it are being read from the disk.
     pub(crate) reading: bool,
+    /// Runs while such a read does not return.
+    pub(crate) read: StallTimer,
     /// Since when these reads have failed.
     pub(crate) unreadable_since: Option<Timestamp>,
     /// Whether its disk is nearly full, as last reported.
@@ -86,6 +90,7 @@ impl Progress {
     pub(crate) const fn new(next: LogIndex, now: Timestamp) -> Self {
         Self {
             matched: LogIndex::ZERO,
+            applied: LogIndex::ZERO,
             next,
             phase: Phase::Probing { sent: None },
             in_flight: VecDeque::new(),
@@ -99,6 +104,7 @@ impl Progress {
             latency: None,
             confirmed: Timestamp::ZERO,
             reading: false,
+            read: StallTimer::IDLE,
             unreadable_since: None,
             disk_full: false,
             stall: StallTimer::IDLE,
@@ -246,6 +252,7 @@ impl Progress {
             && now.since(self.heard) < settings.quorum_silence
             && (!matches!(self.phase, Phase::Restoring { .. }) || self.stall.has_expired(settings));
         self.stall.tick(now, is_due.then_some(self.matched.get()), settings);
+        self.read.tick(now, self.reading.then_some(self.next.get()), settings);
     }
 
     /// Holds the timeout of a large append back until a later heartbeat is answered, because it is still on its way.

@@ -88,7 +88,7 @@ impl<M: Machine> Replica<M> {
             early_base: None,
             reader: Reader::default(),
             samples: Samples::default(),
-            stalls: StallDetector::IDLE,
+            stalls: StallDetector::default(),
         }
     }
 
@@ -123,6 +123,8 @@ impl<M: Machine> Replica<M> {
             Input::StepDown => self.step_down(StepDownReason::Requested),
             Input::OnlyCopies => self.core.restored_from_copies = true,
             Input::DiskFull(full) => self.core.disk_full = full,
+            Input::Dialing(is_dialing) => self.detector.is_dialing = is_dialing,
+            Input::Loading(progress) => self.core.loading = progress,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
             Input::Lease { token, query, actor, deadline } => {
                 self.lease_request(LeaseRequest { token, query, actor, deadline });
@@ -300,6 +302,8 @@ impl<M: Machine> Replica<M> {
         self.core.machine.tick(self.core.now);
         self.tick_membership();
         self.detector.tick(self.core.now);
+        let heard = self.heard();
+        self.detector.tick_reach(&self.core, heard);
         self.check_leader();
         self.tick_pull();
         self.stalls.tick(&self.core, &self.follower);
@@ -309,10 +313,13 @@ impl<M: Machine> Replica<M> {
     /// Triggers an election, external or built-in, if the leader has failed.
     fn check_leader(&mut self) {
         let heard = self.heard();
+        let is_leaderless = self.detector.is_leaderless(&self.core, heard);
         match self.core.settings.election {
-            Election::External => self.detector.suspect(&mut self.core, heard),
+            Election::External => {
+                self.detector.suspect(&mut self.core, heard);
+                self.candidacy.watch(&mut self.core, is_leaderless);
+            }
             Election::BuiltIn => {
-                let is_leaderless = self.detector.is_leaderless(&self.core, heard);
                 if let Some(epoch) = self.candidacy.poll(&mut self.core, is_leaderless) {
                     self.campaign(epoch);
                 }

@@ -13,6 +13,7 @@ use crate::leader::Leader;
 use crate::log::footprint;
 use crate::machine::Machine;
 use crate::progress::{Phase, Progress};
+use crate::stall::StallTimer;
 
 impl Leader {
     /// Sends a replica its missing entries, as far as its pipeline allows.
@@ -123,7 +124,7 @@ impl Leader {
         entries: Vec<Arc<Entry<M::Payload>>>,
     ) {
         let Some(progress) = self.progress.get_mut(&read.to) else { return };
-        progress.reading = false;
+        (progress.reading, progress.read) = (false, StallTimer::IDLE);
         // The log may have been trimmed since: then the replica needs a snapshot.
         let reaches = mutant!(SendsWhatWasTrimmed => true, else read.from > core.log.base().index);
         let wanted = progress.next == read.from && core.links.contains(&read.to);
@@ -147,7 +148,7 @@ impl Leader {
     }
 
     /// Asks to step down if another voter could lead without reading this node's log.
-    fn report_unreadable<M: Machine>(&self, core: &mut Core<M>) {
+    pub(crate) fn report_unreadable<M: Machine>(&self, core: &mut Core<M>) {
         let could_lead = |peer: &Progress| {
             peer.matched >= core.committed
                 && !peer.damaged

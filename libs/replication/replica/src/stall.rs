@@ -12,6 +12,9 @@ use crate::input::Settings;
 use crate::machine::Machine;
 use crate::time::Timestamp;
 
+/// How much longer than other entries a large one may take to apply.
+const LARGE_ENTRY_TIME: Duration = Duration::from_secs(5);
+
 /// How a follower's disk keeps it from following. Its text is for display.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stall {
@@ -19,6 +22,19 @@ pub enum Stall {
     Log,
     /// The follower applies nothing, so its clients need another node.
     State,
+    /// The follower's reads from its disk do not return.
+    Reads,
+}
+
+impl Stall {
+    /// How far this stage has come.
+    pub(crate) fn position<M: Machine>(self, core: &Core<M>) -> Option<u64> {
+        match self {
+            Self::Log => Some(core.log.durable().get()),
+            Self::State => Some(core.applied.get()),
+            Self::Reads => core.loading,
+        }
+    }
 }
 
 impl fmt::Display for Stall {
@@ -26,13 +42,14 @@ impl fmt::Display for Stall {
         let what = match self {
             Self::Log => "the log cannot be synced",
             Self::State => "committed entries cannot be applied",
+            Self::Reads => "keys cannot be read",
         };
         write!(f, "the disk is stalled or full, and {what}: this member counts as down until that ends")
     }
 }
 
 /// Measures how long a position has not moved although it should.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct StallTimer {
     position: Option<u64>,
     ticked: Timestamp,
@@ -54,21 +71,28 @@ impl StallTimer {
         (self.position, self.ticked) = (position, now);
     }
 
+    pub(crate) const fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
     pub(crate) fn has_expired(&self, settings: &Settings) -> bool {
         mutant!(StallUnnoticed => false, else self.elapsed >= settings.follower_stall)
     }
 }
 
 /// A node's watch over its own disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct StallDetector {
     log: StallTimer,
+    /// Runs while nothing is applied, and the log or the free space shows that the disk is the cause.
     state: StallTimer,
+    /// Runs while nothing is applied, for any cause.
+    applying: StallTimer,
+    reads: StallTimer,
+    found: Option<Stall>,
 }
 
 impl StallDetector {
-    pub(crate) const IDLE: Self = Self { log: StallTimer::IDLE, state: StallTimer::IDLE };
-
     /// Without a live leader no other node is known to do better, so nothing counts as a stall.
     pub(crate) fn tick<M: Machine>(&mut self, core: &Core<M>, follower: &Follower) {
         let (now, settings) = (core.now, &core.settings);
@@ -82,13 +106,29 @@ impl StallDetector {
         // If a disk has space and completes syncs, it is not what delays a large entry.
         let progress = core.applied.get() + if core.disk_full { 0 } else { core.persisted.0 };
         self.state.tick(now, state_waits.then_some(progress), settings);
+        let is_applying = has_leader && core.applied < core.committed && !core.integrity.is_damaged();
+        self.applying.tick(now, is_applying.then_some(core.applied.get()), settings);
+        self.reads.tick(now, core.loading.filter(|_| has_leader), settings);
+
+        let limit = settings.follower_stall.saturating_add(core.syncs.append_allowance(now));
+        self.found = if self.state.has_expired(settings)
+            || self.applying.elapsed >= limit.saturating_add(LARGE_ENTRY_TIME)
+        {
+            Some(Stall::State)
+        } else if self.log.has_expired(settings) {
+            Some(Stall::Log)
+        } else if self.reads.elapsed >= limit {
+            Some(Stall::Reads)
+        } else {
+            // A former leader need not wait for these timers.
+            let lasts =
+                |&(stage, position): &(Stall, u64)| has_leader && stage.position(core) == Some(position);
+            core.stalled_at.filter(lasts).map(|(stage, _)| stage)
+        };
     }
 
-    pub(crate) fn stall(&self, settings: &Settings) -> Option<Stall> {
-        if self.state.has_expired(settings) {
-            return Some(Stall::State);
-        }
-        self.log.has_expired(settings).then_some(Stall::Log)
+    pub(crate) const fn stall(&self) -> Option<Stall> {
+        self.found
     }
 }
 

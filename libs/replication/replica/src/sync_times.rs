@@ -117,6 +117,11 @@ impl SyncTimes {
         self.estimate(now).max(self.promises.current(now)) * SYNCS_PER_TIMEOUT + in_progress
     }
 
+    /// How long the voters took to promise the last time.
+    pub(crate) const fn promise_time(&self) -> Duration {
+        self.promises.took
+    }
+
     /// Added to a voter's timeout for a candidate, which sends regular signs of life only after it has
     /// received the voter's promise.
     pub(crate) fn voter_allowance(&self, now: Timestamp) -> Duration {

@@ -121,8 +121,13 @@ impl MemoryKeeper {
         let settings =
             Settings { server, node: me, max_session_ms: i32::MAX, ..Settings::with_tick(SESSION_TICK_MS) };
         let Timing { heartbeat, failover } = timing;
-        let of_replica =
-            replica::Settings { heartbeat, failover, cache_bytes: usize::MAX / 2, ..Default::default() };
+        let of_replica = replica::Settings {
+            heartbeat,
+            failover,
+            patience: replica::Settings::patience_for(failover),
+            cache_bytes: usize::MAX / 2,
+            ..Default::default()
+        };
         Self {
             keeper: Keeper::new(State::first(members.clone()), settings, reading(at, Duration::ZERO)),
             driver: Driver::with_settings(me, &Recovered::fresh(), members, of_replica),

@@ -1,5 +1,7 @@
 //! Forwarding links: the connections over which followers forward their clients' requests to the leader.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -52,6 +54,7 @@ pub(super) struct ForwardingLink {
     /// Identifies this link in events.
     pub(super) number: u64,
     forwards: Option<mpsc::Sender<Vec<Forward>>>,
+    is_dialing: Arc<AtomicBool>,
     _end: DropGuard,
 }
 
@@ -65,9 +68,15 @@ impl ForwardingLink {
         events: mpsc::Sender<ServerEvent>,
     ) -> Self {
         let end = CancellationToken::new();
-        let run = run(peers.clone(), cluster, leader.clone(), number, events);
+        let is_dialing = Arc::<AtomicBool>::default();
+        let run = run(peers.clone(), cluster, leader.clone(), number, events, Arc::clone(&is_dialing));
         peers.tasks.spawn_until(end.clone(), run);
-        Self { leader, number, forwards: None, _end: end.drop_guard() }
+        Self { leader, number, forwards: None, is_dialing, _end: end.drop_guard() }
+    }
+
+    /// Whether the leader has yet to accept a connection.
+    pub(super) fn is_dialing(&self) -> bool {
+        self.is_dialing.load(Ordering::Relaxed)
     }
 
     pub(super) fn opened(&mut self, forwards: mpsc::Sender<Vec<Forward>>) {
@@ -92,6 +101,7 @@ async fn run(
     leader: Member,
     number: u64,
     events: mpsc::Sender<ServerEvent>,
+    is_dialing: Arc<AtomicBool>,
 ) {
     let hello = Hello::new(Some(cluster), Role::Forwarder { node: peers.me });
     loop {
@@ -99,7 +109,10 @@ async fn run(
         // leader, it would close the first forwarding link in favour of the second, whichever this server
         // keeps.
         let address = peers.address_book.address_of(leader.node).unwrap_or_else(|| leader.address.clone());
-        let ended = match peers.dialer.connect(&address, &hello, PEER_FRAME_LIMIT).await {
+        is_dialing.store(true, Ordering::Relaxed);
+        let opened = peers.dialer.connect(&address, &hello, PEER_FRAME_LIMIT).await;
+        is_dialing.store(opened.is_err(), Ordering::Relaxed);
+        let ended = match opened {
             Ok((reader, writer, _)) => serve(reader, writer, number, &events).await,
             Err(error) => error,
         };

@@ -195,6 +195,8 @@ impl Owner {
                     intake.mark(self.host.now(), sources.events.len());
                     let is_full = self.storage.is_nearly_full();
                     self.host.handle(replica::Input::DiskFull(is_full));
+                    let is_dialing = self.link.as_ref().is_some_and(ForwardingLink::is_dialing);
+                    self.host.handle(replica::Input::Dialing(is_dialing));
                 }
                 // The tasks that send the events may need this thread.
                 () = tokio::task::yield_now(), if has_backlog || (more && keeps_up) => {}

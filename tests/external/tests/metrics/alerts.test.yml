@@ -206,6 +206,28 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvdDiskFull", job="kvd", instance="a"}', value: 1}
 
+  - name: KvdMemberPassedOver
+    interval: 1m
+    input_series:
+      - {series: 'kvd_passed_over_total{job="kvd", instance="a", member="b:1"}', values: _x4 1x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KvdMemberPassedOver", job="kvd", instance="a", member="b:1"}', value: 1}
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+
+  - name: KvdLeaderUnreachable
+    interval: 1m
+    input_series:
+      - {series: 'kvd_leader_unreachable{job="kvd", instance="a"}', values: 0x4 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KvdLeaderUnreachable", job="kvd", instance="a"}', value: 1}
+
   - name: KvdDiskStalled
     interval: 1m
     input_series:

@@ -298,6 +298,8 @@ fn settings(rng: &mut Rng) -> Settings {
         resend: Duration::from_millis(rng.u64(50..400)),
         // A heartbeat is up to a tick and a delay late. With a shorter timeout, no leader would ever last.
         failover: Duration::from_millis(rng.u64(100..600)).max(heartbeat + Duration::from_millis(50)),
+        // The simulation of whole nodes has the faults that need this.
+        patience: Duration::MAX,
         quorum_silence: Duration::from_millis(800),
         sync_stall: Duration::from_secs(1),
         // Only runs with applications have stalled disks.

@@ -362,6 +362,12 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::Degraded(Degraded::DiskFull) => "is degraded: its disk is nearly full".to_owned(),
         Notice::Degraded(Degraded::LogUnreadable) => "is degraded: its log cannot be read".to_owned(),
         Notice::Degraded(Degraded::LogStalled(time)) => format!("is degraded: its log stalls for {time:?}"),
+        Notice::Degraded(Degraded::StateStalled(time)) => {
+            format!("is degraded: its state stalls for {time:?}")
+        }
+        Notice::Degraded(Degraded::ReadsStalled(time)) => {
+            format!("is degraded: its reads stall for {time:?}")
+        }
         Notice::Diverged { node: other, from } => format!("{} differs after {from}", node(*other)),
         Notice::TooFarBehind { node: other } => format!("{} is too far behind", node(*other)),
         Notice::Restoring { source } => format!("is restored from {}", node(*source)),
@@ -426,6 +432,8 @@ pub(crate) fn input(input: &Input) -> String {
         Input::OnlyCopies => "all voters have older copies of their data".to_owned(),
         Input::DiskFull(true) => "the disk is nearly full".to_owned(),
         Input::DiskFull(false) => "the disk has room".to_owned(),
+        Input::Dialing(is_dialing) => format!("dials the leader: {is_dialing}"),
+        Input::Loading(progress) => format!("loads keys: {progress:?}"),
         Input::Write { token, request: Proposal { request: write, .. }, .. } => {
             let command = match &write.command {
                 Command::Write(write) => wanted(write),

@@ -25,7 +25,10 @@ impl ClientConnection {
         reply: ReplyTo,
         events: &mut Vec<Event>,
     ) {
-        self.clients.node.metrics.request(&request);
+        // A forwarder's probes are no traffic of clients.
+        if !(self.forwarded && matches!(request, Request::Status)) {
+            self.clients.node.metrics.request(&request);
+        }
         if !matches!(Kind::of(&request), Kind::Scan | Kind::Lease | Kind::Other) {
             self.clients.node.load.add_requests(requests_in(&request));
         }

@@ -3,7 +3,7 @@
 //! A forwarded request stays here until it is answered or its deadline passes. When the leader changes, or
 //! the connection to it breaks, all pending requests are resent to the next leader. Request ids make that
 //! idempotent. If this node cannot reach the leader, it soon redirects its clients, because other nodes may
-//! reach it.
+//! reach it. The replica learns of that too, and a leader that a quorum cannot reach is replaced.
 
 mod forward;
 #[cfg(test)]
@@ -44,8 +44,8 @@ const EXPIRY_SCAN: Duration = Duration::from_millis(25);
 /// The pause before another try at a leader that refused or could not be reached.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A leader that has been silent for this long with requests outstanding is probed with a status request,
-/// which it answers immediately.
+/// A leader that has been silent for this long is probed with a status request, which it answers immediately. An
+/// idle node probes too, since its health check and its part in deposing the leader depend on the result.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 
 /// The correlation of that request. No forwarded request has it.
@@ -93,7 +93,6 @@ struct Link<'a> {
 impl<'a> Link<'a> {
     fn new(leader: &'a str, protocol: u16, reader: Reader, writer: Writer) -> Self {
         let mut expiry = interval(EXPIRY_SCAN);
-        // It is not polled while no request waits.
         expiry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { leader, protocol, reader, writer, buffer: BytesMut::new(), sent: 0, expiry }
     }
@@ -108,10 +107,10 @@ struct Pending {
     next: u64,
     /// Since when the current leader has been unreachable.
     lost: Option<Instant>,
-    /// When the leader last responded, or when a request was sent while none was outstanding.
+    /// When the leader last responded.
     heard: Instant,
-    /// Whether it has been probed since then.
-    probed: bool,
+    /// When it was probed, if it has not responded since.
+    probed: Option<Instant>,
 }
 
 /// Forwards the requests in `queue` until the node exits.
@@ -123,7 +122,7 @@ pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
 impl Pending {
     fn new(node: Arc<Node>, queue: Receiver<Forward>, leadership: watch::Receiver<Leadership>) -> Self {
         let (forwards, heard) = (BTreeMap::new(), Instant::now());
-        Self { node, queue, leadership, forwards, next: 0, lost: None, heard, probed: false }
+        Self { node, queue, leadership, forwards, next: 0, lost: None, heard, probed: None }
     }
 
     async fn run(mut self) {
@@ -139,6 +138,7 @@ impl Pending {
     async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
         let leader = self.leadership.borrow_and_update().clone();
         self.lost = None;
+        self.node.topology.set_dialing_leader(false);
         match leader {
             Leadership::Leading => self.take_over().await,
             Leadership::Unknown => self.wait_for(std::future::pending::<()>()).await.map(|_| ()),
@@ -155,11 +155,13 @@ impl Pending {
         let started = *self.lost.get_or_insert_with(Instant::now);
         let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id });
         let dialer = self.node.dialer.clone();
+        self.node.topology.set_dialing_leader(true);
         let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
             Some(Err(error)) => error,
             Some(Ok((reader, writer, welcome))) => {
                 self.lost = None;
+                self.node.topology.set_dialing_leader(false);
                 let link = Link::new(leader, welcome.version, reader, writer);
                 let Err(error) = self.serve_connection(link).await else {
                     return Ok(false);
@@ -229,10 +231,10 @@ impl Pending {
                 // Cancel safe: the reader keeps the received part of a frame. A keepalive is no sign of life,
                 // because a leader also sends them while it reads no requests.
                 response = frames::receive_skipping_keepalives(&mut link.reader) => self.answer(response?, link.leader)?,
-                _ = link.expiry.tick(), if !self.forwards.is_empty() => {
+                _ = link.expiry.tick() => {
                     self.expire();
                     if self.should_probe()? {
-                        self.probed = true;
+                        self.probed = Some(Instant::now());
                         let timeout_ms = u32::try_from(LEADER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
                         let body = Request::Status;
                         let probe = RequestEnvelope { correlation: PROBE_CORRELATION, timeout_ms, body };
@@ -245,38 +247,31 @@ impl Pending {
         }
     }
 
-    /// The leader has responded, or has no outstanding request.
+    /// The leader has responded.
     fn on_sign_of_life(&mut self) {
-        (self.heard, self.probed) = (Instant::now(), false);
+        (self.heard, self.probed) = (Instant::now(), None);
     }
 
     /// Whether to probe the leader. Fails if a probe went unanswered. A long silence alone proves nothing,
     /// because a write waits for its quorum.
-    fn should_probe(&mut self) -> Result<bool, ConnectionError> {
-        if self.forwards.is_empty() {
-            self.on_sign_of_life();
-        }
-        let quiet = self.heard.elapsed();
+    fn should_probe(&self) -> Result<bool, ConnectionError> {
         // The leader reads no more than this many requests from one connection, so it would not read the
         // probe.
-        if quiet < PROBE_AFTER || self.forwards.len() >= Limits::DEFAULT.in_flight as usize {
+        if self.heard.elapsed() < PROBE_AFTER || self.forwards.len() >= Limits::DEFAULT.in_flight as usize {
             return Ok(false);
         }
+        let Some(probed) = self.probed else { return Ok(true) };
         // On a slow link, everything that was sent before has to arrive first.
         let allowance: Duration = self.forwards.values().map(Forward::allowance).sum();
-        if self.probed && quiet >= LEADER_TIMEOUT + allowance {
+        if PROBE_AFTER + probed.elapsed() >= LEADER_TIMEOUT + allowance {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the leader is unresponsive").into());
         }
-        Ok(!self.probed)
+        Ok(false)
     }
 
     /// Sends the next batch of requests. Returns false if the leadership changed before all was written: a
     /// leader that has stopped reading must not keep the requests from the next one.
     async fn send(&mut self, link: &mut Link<'_>) -> Result<bool, ConnectionError> {
-        // No request was outstanding before these.
-        if self.forwards.first_key_value().is_none_or(|(&first, _)| first > link.sent) {
-            self.on_sign_of_life();
-        }
         let (now, mut numbers, mut bytes) = (Instant::now(), Vec::new(), 0);
         for (&number, forward) in self.forwards.range(link.sent + 1..) {
             numbers.push(number);

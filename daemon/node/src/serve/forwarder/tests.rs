@@ -1,4 +1,4 @@
-//! The forwarder in front of a leader that has stopped reading.
+//! The forwarder in front of a leader that has stopped reading or answering.
 
 use bytes::Bytes;
 use quorumkv_protocol::client::Write;
@@ -44,14 +44,7 @@ impl Blocked {
         let responses = (0..PUTS).map(|_| put(&forwarder, value.clone(), PATIENT)).collect();
         let task = tokio::spawn(Pending::new(for_tests::node(directory.path()), queue, watched).run());
 
-        let (stream, _) = listener.accept().await.expect("the forwarder connects");
-        let (mut reader, mut writer) = frames::split(stream.into()).expect("a connection");
-        reader.set_limit(PEER_FRAME_LIMIT, None);
-        frames::receive::<Hello>(&mut reader).await.expect("a handshake");
-        let (node, limits) = (NodeId::new(2), Limits::DEFAULT);
-        let welcome =
-            Welcome { version: VERSIONS.lowest, cluster: None, node, committed: Version::ZERO, limits };
-        frames::send(&mut writer, &HelloReply::Welcome(welcome)).await.expect("it is sent");
+        let (mut reader, writer) = welcome(&listener).await;
         let first: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
         Self {
             forwarder,
@@ -78,6 +71,18 @@ impl Blocked {
             }
         }
     }
+}
+
+/// Accepts the forwarder's connection as its leader.
+async fn welcome(listener: &TcpListener) -> (Reader, Writer) {
+    let (stream, _) = listener.accept().await.expect("the forwarder connects");
+    let (mut reader, mut writer) = frames::split(stream.into()).expect("a connection");
+    reader.set_limit(PEER_FRAME_LIMIT, None);
+    frames::receive::<Hello>(&mut reader).await.expect("a handshake");
+    let (node, limits) = (NodeId::new(2), Limits::DEFAULT);
+    let welcome = Welcome { version: VERSIONS.lowest, cluster: None, node, committed: Version::ZERO, limits };
+    frames::send(&mut writer, &HelloReply::Welcome(welcome)).await.expect("it is sent");
+    (reader, writer)
 }
 
 fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Receiver<Response> {
@@ -114,6 +119,22 @@ async fn responses_are_read_while_a_write_blocks() {
     frames::send(&mut blocked.writer, &response).await.expect("it is sent");
     assert_eq!(code(blocked.responses.remove(0)).await, ErrorCode::Overloaded);
     assert_eq!(blocked.drain().await.correlation, blocked.first + PUTS as u64);
+}
+
+#[tokio::test]
+async fn an_idle_forwarder_notices_a_silent_leader_and_reports_that_it_dials() {
+    let directory = TempDir::new().expect("a directory");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let (_leadership, watched) = watch::channel(Leadership::Following { epoch: Epoch::ZERO, address });
+    let ((_forwarder, queue), node) = (Forwarder::new(TaskTracker::new()), for_tests::node(directory.path()));
+    let _task = AbortOnDropHandle::new(tokio::spawn(Pending::new(Arc::clone(&node), queue, watched).run()));
+
+    let (mut reader, _writer) = welcome(&listener).await;
+    let probe: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
+    assert!(probe.correlation == PROBE_CORRELATION && !node.topology.is_dialing_leader());
+    let _unanswered = listener.accept().await.expect("the forwarder connects again");
+    assert!(node.topology.is_dialing_leader());
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! Status reports of a replica and, on the leader, of its peers.
 
+use std::time::Duration;
+
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, Version};
@@ -46,6 +48,11 @@ pub struct Status {
     pub damaged: bool,
     /// Whether its disk keeps it from following a quorum that commits.
     pub stall: Option<Stall>,
+    /// Whether it hears the leader, but has been unable to pass it writes for too long.
+    pub leader_unreachable: bool,
+    /// While a quorum has no leader: how long this voter waits before it passes over the nominee of an external
+    /// election.
+    pub turn: Option<Duration>,
     /// The connected voters, including this node if it is one.
     pub reachable: usize,
     /// This node's membership.
@@ -157,7 +164,9 @@ impl<M: Machine> Replica<M> {
             fresh: if leads { Some(self.core.now) } else { self.follower.fresh },
             restoring: self.puller.is_active(),
             damaged: self.core.integrity.is_damaged(),
-            stall: self.stalls.stall(&self.core.settings),
+            stall: self.stalls.stall(),
+            leader_unreachable: self.detector.is_unreachable(),
+            turn: self.candidacy.turn.filter(|_| self.follows()),
             reachable: self
                 .core
                 .configuration()

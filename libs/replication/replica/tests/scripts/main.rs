@@ -11,6 +11,10 @@
 //! cluster 3 in real time [electing]
 //!                             a long `tick` is a pause of all nodes; the voters may elect by themselves
 //! wait 3000ms                 time passes in short ticks and messages arrive, but no log syncs; shows only notices
+//! wait 3000ms without syncs|applies|work at 1 2
+//!                             the same, but all nodes do everything else; also shows who could pass over a nominee
+//! dial 2 fails|succeeds       node 2 is told whether it connects to the leader
+//! load 1 at 7                 the reads that requests at node 1 wait for have made 7 steps
 //! settle 1 2                  lets these nodes (or all) do everything there is to do, and prints their status
 //! status                      prints the status of all nodes
 //! age 2                       says how old the state of node 2 is at most
@@ -155,7 +159,7 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
     cluster.take_output()
 }
 
-/// Runs one command about transactions, leases, users or upgrades.
+/// Runs one command about transactions, leases, users, upgrades or sick nodes.
 fn run_extension(cluster: &mut Cluster, words: &[&str]) -> Vec<String> {
     let lease = |word: &str| LeaseId::new(number(word));
     match words {
@@ -174,6 +178,15 @@ fn run_extension(cluster: &mut Cluster, words: &[&str]) -> Vec<String> {
         }
         ["write", id, pair, "as", user] => cluster.write_as(node(id), pair, user),
         ["renew", id, renewed] => cluster.renew(node(id), lease(renewed)),
+        ["wait", time, "without", hung, "at", nodes @ ..] => {
+            cluster.wait_without(
+                milliseconds(time),
+                hung,
+                &nodes.iter().map(|word| node(word)).collect::<Vec<_>>(),
+            );
+        }
+        ["dial", id, how] => cluster.input(node(id), Input::Dialing(*how == "fails")),
+        ["load", id, "at", steps] => cluster.input(node(id), Input::Loading(Some(number(steps)))),
         ["run", time, nodes @ ..] => {
             return cluster.run(milliseconds(time), &nodes.iter().map(|word| node(word)).collect::<Vec<_>>());
         }
@@ -226,6 +239,19 @@ fn the_deliberate_bugs_of_restarts_expose_a_value_that_was_never_committed() {
         assert!(!script.contains(symptom), "{symptom}");
         switch_for_this_thread(Some(bug));
         assert!(play(script).contains(symptom), "{bug:?}");
+    }
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_scripts_of_sick_nodes_show_the_deliberate_bugs() {
+    use quorumkv_mutants::Mutant::{
+        LeaderJudgedAlone, NomineeAwaited, StalledLeaderStays, UnreachableLeaderTrusted,
+    };
+    let script = include_str!("sickness.txt");
+    for bug in [StalledLeaderStays, LeaderJudgedAlone, UnreachableLeaderTrusted, NomineeAwaited] {
+        quorumkv_mutants::switch_for_this_thread(Some(bug));
+        assert!(play(script) != script, "{bug:?}");
     }
 }
 

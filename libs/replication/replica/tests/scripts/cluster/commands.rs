@@ -1,4 +1,4 @@
-//! Transactions, leases, users and upgrades in scripts.
+//! Transactions, leases, users, upgrades and sick nodes in scripts.
 
 use std::time::Duration;
 
@@ -106,6 +106,34 @@ impl Cluster {
                 deadline,
             },
         );
+    }
+
+    /// Time passes in short ticks, and all nodes do everything there is to do, except that one kind of work hangs at
+    /// the `sick` ones. Reports the first of equal notices, and then the stalls and turns.
+    pub(crate) fn wait_without(&mut self, time: Duration, hung: &str, sick: &[NodeId]) {
+        let work: [(&str, fn(&mut Self, NodeId)); 3] =
+            [("syncs", Self::persist), ("applies", Self::apply), ("work", Self::work)];
+        let (mut seen, mut lines) = (Vec::new(), Vec::new());
+        for passed in (50..=time.as_millis()).step_by(50) {
+            for id in self.members() {
+                for (_, work) in work.iter().filter(|(kind, _)| *kind != hung || !sick.contains(&id)) {
+                    work(self, id);
+                }
+            }
+            self.wait(Duration::from_millis(50));
+            for notice in self.take_output() {
+                if !seen.contains(&notice) {
+                    lines.push(format!("after {passed}ms, {notice}"));
+                    seen.push(notice);
+                }
+            }
+        }
+        for id in self.members() {
+            let (status, name) = (self.node(id).replica.status(), render::node(id));
+            lines.extend(status.stall.map(|stall| format!("{name}: is stalled: {stall:?}")));
+            lines.extend(status.turn.map(|turn| format!("{name}: passes over the nominee after {turn:?}")));
+        }
+        self.output = lines;
     }
 
     /// Time passes in ticks of 100 ms, and these nodes do everything there is to do. Reports what the first of
