@@ -147,7 +147,11 @@ impl Lessor {
 
     /// Advances the timers, and sends the answers that have become certain. The log ends with `last`.
     pub(crate) fn advance(&mut self, turn: &mut LeaderTurn, last: LogIndex) {
-        self.timers.advance(self.served.advance(turn, last));
+        let (served, slow_commit) = self.served.advance(turn, last);
+        self.timers.advance(served);
+        if let Some(commit) = slow_commit {
+            self.timers.count(commit);
+        }
         let is_certain = |pending: &PendingAnswer| {
             mutant!(RenewalNotConfirmed => true, else pending.computed <= turn.confirmed)
                 && mutant!(LeaseAnswerNotCommitted => true, else pending.seen <= turn.committed)

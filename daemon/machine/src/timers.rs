@@ -12,8 +12,7 @@ use quorumkv_protocol::LeaseId;
 use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseStatus};
 use quorumkv_replica::Timestamp;
 
-/// A longer step of served time is an outage, and counts as this much.
-const MAX_STEP: Duration = Duration::from_millis(500);
+use crate::served_time::{MAX_STEP, SlowCommit};
 
 /// The timers of all live leases.
 #[derive(Debug)]
@@ -41,8 +40,8 @@ struct Timer {
 enum TimerState {
     /// The timer starts with the whole TTL when this moment is served. Until then the lease is not due.
     Stopped { since: Timestamp },
-    /// The lease is due when the clock reaches the deadline.
-    Running { deadline: Timestamp },
+    /// The lease is due when the clock reaches the deadline. The timer has run from the served time `started`.
+    Running { deadline: Timestamp, started: Timestamp },
 }
 
 impl Timers {
@@ -57,7 +56,8 @@ impl Timers {
             };
             let deadline = Timestamp::ZERO + Duration::from_millis(remaining_ms);
             let is_checkpointed = phase != LeasePhase::Fresh;
-            timers.insert(id, Timer { ttl_ms, state: TimerState::Running { deadline }, is_checkpointed });
+            let state = TimerState::Running { deadline, started: now };
+            timers.insert(id, Timer { ttl_ms, state, is_checkpointed });
             deadlines.insert((deadline, id));
         }
         Self { clock: Timestamp::ZERO, served: now, timers, deadlines, restarts: BTreeSet::new() }
@@ -80,8 +80,23 @@ impl Timers {
         for (_, id) in self.restarts.extract_if(..=(served, LeaseId::new(u64::MAX)), |_| true) {
             let timer = self.timers.get_mut(&id).expect("a stopped timer exists");
             let deadline = self.clock + Duration::from_millis(timer.ttl_ms);
-            timer.state = TimerState::Running { deadline };
+            timer.state = TimerState::Running { deadline, started: served };
             self.deadlines.insert((deadline, id));
+        }
+    }
+
+    /// Counts the rest of a slow commit against the timers that ran before it. The holder of a timer that started
+    /// with it may have waited for it, to be answered.
+    pub(crate) fn count(&mut self, SlowCommit { since, uncounted }: SlowCommit) {
+        self.clock = self.clock + uncounted;
+        for (&id, timer) in &mut self.timers {
+            if let TimerState::Running { deadline, started } = &mut timer.state
+                && mutant!(AwaitedCommitShortensLease => *started > since, else *started >= since)
+            {
+                self.deadlines.remove(&(*deadline, id));
+                *deadline = *deadline + uncounted;
+                self.deadlines.insert((*deadline, id));
+            }
         }
     }
 
@@ -105,7 +120,8 @@ impl Timers {
     pub(crate) fn postpone(&mut self, id: LeaseId, by: Duration) {
         let Some(timer) = self.remove_timer(id) else { return };
         let deadline = self.clock + by.min(Duration::from_millis(timer.ttl_ms));
-        self.timers.insert(id, Timer { state: TimerState::Running { deadline }, ..timer });
+        let state = TimerState::Running { deadline, started: self.served };
+        self.timers.insert(id, Timer { state, ..timer });
         self.deadlines.insert((deadline, id));
     }
 
@@ -116,7 +132,7 @@ impl Timers {
     fn remove_timer(&mut self, id: LeaseId) -> Option<Timer> {
         let timer = self.timers.remove(&id)?;
         match timer.state {
-            TimerState::Running { deadline } => self.deadlines.remove(&(deadline, id)),
+            TimerState::Running { deadline, .. } => self.deadlines.remove(&(deadline, id)),
             TimerState::Stopped { since } => self.restarts.remove(&(since, id)),
         };
         Some(timer)
@@ -161,7 +177,7 @@ impl Timer {
         let remaining_ms = match self.state {
             TimerState::Stopped { .. } => self.ttl_ms,
             // Rounded up: a checkpoint must never shorten a lease.
-            TimerState::Running { deadline } => {
+            TimerState::Running { deadline, .. } => {
                 deadline.as_micros().saturating_sub(clock.as_micros()).div_ceil(1000)
             }
         };

@@ -1,11 +1,11 @@
-//! When leases end: on time with any heartbeat, and not during an outage.
+//! When leases end: on time with any heartbeat and any disk, and not during an outage.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_protocol::lease::{Lease, LeasePhase, LeaseQuery};
-use quorumkv_protocol::mutation::{Body, Control, Entry};
-use quorumkv_protocol::{EntryId, Epoch, LeaseId, NodeId};
+use quorumkv_protocol::mutation::{Body, Control, Entry, Mutation};
+use quorumkv_protocol::{EntryId, Epoch, LeaseId, LogIndex, NodeId};
 use quorumkv_replica::{
     LeaderTurn, LeaseRequest, Log, Machine, Recovered, Reply, Settings, Timestamp, Token,
 };
@@ -20,6 +20,8 @@ struct Leader {
     machine: Keyed<State>,
     log: Log,
     now: Timestamp,
+    /// The end of the log at the start of the last [`sync`](Self::sync).
+    committed: LogIndex,
     /// The time that the machine last asked to have confirmed.
     requested: Timestamp,
     replies: Vec<(Token, Reply)>,
@@ -32,10 +34,18 @@ fn state(leases: u64, ttl_ms: u64) -> State {
     State { leases: (1..=leases).map(lease).collect(), ..State::default() }
 }
 
+fn append(machine: &mut Keyed<State>, log: &mut Log, mutation: Mutation) {
+    let id = EntryId::new(Epoch::new(1, NodeId::new(1)), log.last().next());
+    let entry = Arc::new(Entry { id, body: Body::Write(mutation).into() });
+    machine.appended(&entry);
+    log.append(entry);
+}
+
 impl Leader {
     fn new(state: State) -> Self {
         let (machine, log, now) = (Keyed::new(state), Log::recover(&Recovered::fresh()), Timestamp::ZERO);
-        let mut leader = Self { machine, log, now, requested: now, replies: Vec::new(), logged: Vec::new() };
+        let (committed, replies, logged) = (log.last(), Vec::new(), Vec::new());
+        let mut leader = Self { machine, log, now, committed, requested: now, replies, logged };
         leader.turn(|_| ());
         leader
     }
@@ -59,10 +69,7 @@ impl Leader {
         while let Ok(Some(mutation)) = self.machine.lead(&self.log, &mut turn) {
             let at = self.now.as_micros() / 1000;
             self.logged.extend(mutation.controls.iter().map(|control| (at, control.clone())));
-            let id = EntryId::new(Epoch::new(1, NodeId::new(1)), self.log.last().next());
-            let entry = Arc::new(Entry { id, body: Body::Write(mutation).into() });
-            self.machine.appended(&entry);
-            self.log.append(entry);
+            append(&mut self.machine, &mut self.log, mutation);
         }
         self.requested = turn.unconfirmed.unwrap_or(self.requested);
     }
@@ -74,6 +81,21 @@ impl Leader {
             let requested = self.requested;
             self.turn(|turn| fault(turn, requested));
         }
+    }
+
+    /// Commits the log after a sync of so many milliseconds. A client writes during it.
+    fn sync(&mut self, ms: u64, fault: impl Fn(&mut LeaderTurn)) {
+        let (synced, end) = (self.log.last(), self.now + Duration::from_millis(ms));
+        append(&mut self.machine, &mut self.log, Mutation::default());
+        while self.now < end {
+            self.now = self.now + TICK;
+            let committed = if self.now < end { self.committed } else { synced };
+            self.turn(|turn| {
+                turn.committed = committed;
+                fault(turn);
+            });
+        }
+        self.committed = synced;
     }
 
     /// The millisecond at which a lease has expired.
@@ -88,16 +110,21 @@ impl Leader {
         self.logged.iter().filter(|(_, control)| is_first(control)).map(|(at, _)| at / 1000).collect()
     }
 
-    /// Whether a renewal of lease 1 succeeds.
-    fn renews(&mut self) -> bool {
+    /// Sends a renewal of lease 1.
+    fn renew(&mut self) {
         let query = LeaseQuery::Renew { leases: vec![LeaseId::new(1)] };
         let request = LeaseRequest {
             token: Token(1),
             query,
             actor: quorumkv_protocol::access::Actor::Anonymous,
-            deadline: self.now + TICK,
+            deadline: Timestamp::MAX,
         };
         self.machine.on_lease_request(request).expect("the machine has leases");
+    }
+
+    /// Whether a renewal of lease 1 succeeds.
+    fn renews(&mut self) -> bool {
+        self.renew();
         self.turn(|_| ());
         self.turn(|_| ());
         matches!(self.replies.pop(), Some((_, Reply::Lease(answer))) if answer.leases.len() == 1)
@@ -127,6 +154,57 @@ fn a_stalled_log_counts_half_a_second() {
     leader.run_until(10, |turn, _| turn.committed = committed);
     leader.run_until(20, |_, _| ());
     assert_eq!(leader.end_of(1), Some(11_600));
+}
+
+#[test]
+fn slow_disks_add_only_a_few_commits_to_a_lease() {
+    for sync in [600, 1_500, 4_000] {
+        let mut leader = Leader::new(state(1, 60_000));
+        for _ in 0..80_000 / sync {
+            leader.sync(sync, |_| ());
+        }
+        let end = leader.end_of(1);
+        // Each probe waits for two syncs here.
+        assert!(end.is_some_and(|end| (60_000..=60_000 + 7 * sync).contains(&end)), "{end:?} with {sync}");
+    }
+}
+
+#[test]
+fn a_holder_that_waits_for_each_answer_keeps_a_lease_that_is_shorter_than_a_commit() {
+    let mut leader = Leader::new(state(1, 2_000));
+    for _ in 0..20 {
+        leader.renew();
+        while leader.replies.pop().is_none() {
+            leader.sync(1_500, |_| ());
+        }
+        // The holder pauses for most of the TTL.
+        leader.sync(1_500, |_| ());
+    }
+    assert_eq!(leader.end_of(1), None);
+}
+
+#[test]
+fn a_stall_counts_as_far_as_the_next_slow_commit_shows_it_to_be_the_pace() {
+    let mut leader = Leader::new(state(1, 10_000));
+    for sync in [100, 100, 100, 60_000, 100, 100, 100, 700, 100, 100, 100] {
+        leader.sync(sync, |_| ());
+    }
+    assert_eq!(leader.end_of(1), None);
+}
+
+#[test]
+fn outages_do_not_count_as_slow_commits() {
+    let faults: [fn(&mut LeaderTurn, Timestamp); 2] =
+        [|turn, began| turn.confirmed = began, |turn, began| turn.requests_taken = began];
+    for fault in faults {
+        let mut leader = Leader::new(state(1, 10_000));
+        for _ in 0..8 {
+            let began = leader.now;
+            leader.sync(30_000, |turn| fault(turn, began));
+            leader.sync(100, |_| ());
+        }
+        assert_eq!(leader.end_of(1), None);
+    }
 }
 
 #[test]
@@ -175,7 +253,13 @@ fn frequent_renewals_are_not_logged() {
 #[test]
 fn the_deliberate_bugs_are_detected() {
     use quorumkv_mutants::{Mutant, switch_for_this_thread};
-    let tests: [(_, fn()); 3] = [
+    let tests: [(_, fn()); 6] = [
+        (Mutant::SlowCommitsLengthenLeases, slow_disks_add_only_a_few_commits_to_a_lease),
+        (
+            Mutant::AwaitedCommitShortensLease,
+            a_holder_that_waits_for_each_answer_keeps_a_lease_that_is_shorter_than_a_commit,
+        ),
+        (Mutant::StallCountsAsPace, a_stall_counts_as_far_as_the_next_slow_commit_shows_it_to_be_the_pace),
         (Mutant::LeasesWaitForHeartbeats, a_lease_ends_on_time_without_regular_heartbeats),
         (Mutant::LateAnswersExpireLeases, answers_that_queued_up_during_an_outage_expire_nothing),
         (Mutant::UnreadableLeaseForgotten, a_lease_with_unreadable_keys_stays_live_and_delays_no_other),

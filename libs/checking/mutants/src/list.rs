@@ -566,6 +566,12 @@ mutants! {
     LeasesWaitForHeartbeats,
     /// An outage counts against leases if its heartbeats are answered afterwards.
     LateAnswersExpireLeases,
+    /// Each commit counts as half a second of a lease at most, even if all are slower.
+    SlowCommitsLengthenLeases,
+    /// A slow commit counts against a lease whose holder waits for it, to be answered.
+    AwaitedCommitShortensLease,
+    /// A stalled log counts in full as soon as another commit is a little slow.
+    StallCountsAsPace,
     /// A lease whose keys cannot be read is reported as ended, and stays in the state.
     UnreadableLeaseForgotten,
     /// etcd's port does not check the operations of a nested transaction.
@@ -578,6 +584,12 @@ mutants! {
     EtcdLoginOutlivesChange,
     /// etcd's port sends the events that it has read without a look at the rights.
     EtcdEventsSentUnreviewed,
+    /// A member that replaces its lost self passes its health checks before it votes.
+    HealthyBeforeVote,
+    /// A member passes its health checks although its log is not committed.
+    HealthyWithoutCommits,
+    /// A member passes its health checks although it cannot reach a leader.
+    HealthyWithoutLeader,
     /// A node's own keeper returns to its ensemble after a restart, which has erased its log.
     KeeperRejoinsWithoutMemory,
     /// A client's certificate makes a node.
