@@ -48,7 +48,7 @@ impl Program for Kvd {
     }
 
     fn run(mut config: Config) -> Outcome {
-        config.common.max_connections = kvd_node::fit_connections(config.common.max_connections);
+        config.common.max_connections = kvd_node::fit_connections(&config);
         let is_etcd = config.etcd_mode.is_some();
         let runtime = frugal_runtime(NAME)?;
         // As a spawned task, the node is scheduled fairly with the others, even on a single thread.

@@ -1,25 +1,35 @@
 //! Budgets the process's file descriptors among its components.
 //!
-//! A node whose log or state cannot open a file has to exit. Connections take descriptors too, so the node
-//! rejects clients before they run out.
+//! The log and the state cannot work without descriptors, so theirs are reserved. All ports share the rest, as one
+//! [`SocketBudget`], of which clients get only a part.
 
 use std::fs;
+use std::sync::Arc;
 
+use quorumkv_server::listener::SocketBudget;
 use quorumkv_server::open_files::file_limit;
+
+use crate::config::Config;
 
 /// Files for connections that other nodes have opened to this one.
 pub(crate) const NODES: usize = 32;
 
-/// Files for the log, the links to other nodes, ZooKeeper, health and metrics, and those that the state opens
-/// briefly during merges.
+/// Files for the log, the links to other nodes, ZooKeeper, the runtime, and those that the state opens briefly during
+/// merges.
 const OWN: usize = 64;
+
+/// The files of a port: its socket, and a connection that waits for room.
+const PER_PORT: usize = 2;
+
+/// The ports besides those of etcd's URLs: the native one, the admin port, and the console at two addresses.
+const OTHER_PORTS: usize = 4;
 
 /// The parts of a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Shares {
     /// Tables that the state keeps open. They count twice, because readers may hold on to a replaced database.
     state: usize,
-    /// Connections without a handshake, or that are being refused.
+    /// Connections that can be evicted: those without a handshake, and those of probes and of the console.
     handshakes: usize,
     /// Connections of clients.
     clients: usize,
@@ -35,16 +45,19 @@ impl Shares {
     }
 }
 
-/// The maximum number of connections without a handshake.
-pub(crate) fn of_handshakes() -> usize {
-    Shares::of(file_limit(), 0).handshakes
+/// The budget of all ports, if clients may have `max_connections`.
+pub(crate) fn sockets(max_connections: usize) -> Arc<SocketBudget> {
+    SocketBudget::new(max_connections + NODES + Shares::of(file_limit(), 0).handshakes)
 }
 
-/// How many clients may be connected: `wanted`, or fewer if there are too few files. The log reports that.
+/// How many clients may be connected: as many as the settings say, or fewer if there are too few files. The log
+/// reports that.
 #[must_use]
-pub fn fit_connections(wanted: usize) -> usize {
+pub fn fit_connections(config: &Config) -> usize {
     let (limit, open) = (file_limit(), fs::read_dir("/proc/self/fd").map_or(0, Iterator::count));
-    let fit = Shares::of(limit, open).clients;
+    let peer_urls = config.etcd_mode.as_ref().map_or(0, |mode| mode.peer_port.sockets.len());
+    let ports = OTHER_PORTS + peer_urls + config.etcd_endpoints().len();
+    let (wanted, fit) = (config.common.max_connections, Shares::of(limit, open + PER_PORT * ports).clients);
     if fit < wanted {
         tracing::warn!(
             "only {limit} files may be open, so this node takes {fit} connections of clients and not {wanted}: raise the limit (ulimit -n)"

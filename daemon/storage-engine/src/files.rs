@@ -7,6 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorumkv_files::await_descriptor;
+
 /// An exclusive lock, which is released on drop.
 pub type Lock = Box<dyn Debug + Send + Sync>;
 
@@ -61,12 +63,12 @@ pub struct OsFileSystem;
 
 impl FileSystem for OsFileSystem {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let file = fs::File::options().read(true).write(true).create(true).truncate(true).open(path)?;
-        Ok(Arc::new(OsFile(file)))
+        let create = || fs::File::options().read(true).write(true).create(true).truncate(true).open(path);
+        Ok(Arc::new(OsFile(await_descriptor(create)?)))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(OsFile(fs::File::open(path)?)))
+        Ok(Arc::new(OsFile(await_descriptor(|| fs::File::open(path))?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -79,7 +81,9 @@ impl FileSystem for OsFileSystem {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
         let name = |entry: fs::DirEntry| entry.file_name().into_string().ok();
-        fs::read_dir(directory)?.filter_map(|entry| entry.map(name).transpose()).collect()
+        await_descriptor(|| fs::read_dir(directory))?
+            .filter_map(|entry| entry.map(name).transpose())
+            .collect()
     }
 
     fn create_directory(&self, directory: &Path) -> io::Result<()> {
@@ -87,15 +91,15 @@ impl FileSystem for OsFileSystem {
     }
 
     fn remove_directory(&self, directory: &Path) -> io::Result<()> {
-        fs::remove_dir_all(directory)
+        await_descriptor(|| fs::remove_dir_all(directory))
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        fs::File::open(directory)?.sync_all()
+        await_descriptor(|| fs::File::open(directory))?.sync_all()
     }
 
     fn lock(&self, directory: &Path) -> io::Result<Lock> {
-        let file = fs::File::open(directory)?;
+        let file = await_descriptor(|| fs::File::open(directory))?;
         file.try_lock()?;
         Ok(Box::new(OsLock(file)))
     }

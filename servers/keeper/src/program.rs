@@ -16,8 +16,8 @@ use crate::config::{Flags, PROFILE, Startup};
 use crate::import::{self, Source};
 use crate::server::{self, Server};
 
-/// File descriptors reserved for the log, snapshots and libraries.
-const RESERVED_FILES: usize = 100;
+/// File descriptors for the connections that other servers have opened to this one.
+const PEER_FILES: usize = 32;
 
 /// Runs the `keeperd` command.
 #[must_use]
@@ -58,7 +58,8 @@ impl Program for Keeperd {
         for warning in warnings {
             tracing::warn!("{warning}");
         }
-        server.limits.connections = fit_connections(server.limits.connections, 1, RESERVED_FILES);
+        server.limits.connections =
+            fit_connections(server.limits.connections, 1, server::OWN_FILES + PEER_FILES);
         frugal_runtime(PROFILE.name)?.block_on(serve(PROFILE.name, start(server, source)))
     }
 }

@@ -28,11 +28,12 @@ pub(super) async fn accept(
     endpoint: &Endpoint,
     socket: TcpStream,
     address: SocketAddr,
+    protocols: alpn::Protocols,
 ) -> Option<(Stream, Arc<Peer>)> {
     set_write_timeout(&socket);
     let security = mode.map_or(&node.security, |mode| &mode.client_security);
     let accepted =
-        if endpoint.tls == Mode::Off { Ok(socket.into()) } else { security.accept(socket, alpn::HTTP).await };
+        if endpoint.tls == Mode::Off { Ok(socket.into()) } else { security.accept(socket, protocols).await };
     let stream = match accepted {
         Ok(stream) => Stream::without_nodes(stream),
         Err(AcceptError::Plain(socket)) if endpoint.tls == Mode::Allow => socket.into(),
@@ -55,18 +56,18 @@ pub(super) async fn accept(
 }
 
 /// Counts a connection for as long as it is polled. It resolves if the connection has to make way, because it has
-/// not logged in where it must.
+/// not logged in where it must, and returns whether another one waits for its descriptor.
 pub(super) async fn overstayed(
     node: &Node,
     endpoint: &Endpoint,
     peer: &Peer,
     is_tls: bool,
     evicted: impl Future<Output = ()>,
-) {
+) -> bool {
     if !is_tls && endpoint.tls == Mode::Require {
         return tokio::select! {
-            () = evicted => {}
-            () = sleep(REFUSAL_TIMEOUT) => {}
+            () = evicted => true,
+            () = sleep(REFUSAL_TIMEOUT) => false,
         };
     }
     let anonymous = node.security.count_connection(is_tls, true);
@@ -74,8 +75,8 @@ pub(super) async fn overstayed(
         tokio::select! {
             biased;
             () = peer.logged_in() => {}
-            () = evicted => return,
-            () = sleep(LOGIN_TIMEOUT) => return,
+            () = evicted => return true,
+            () = sleep(LOGIN_TIMEOUT) => return false,
         }
     } else {
         drop(evicted);
@@ -83,5 +84,5 @@ pub(super) async fn overstayed(
     }
     drop(anonymous);
     let _counted = node.security.count_connection(is_tls, false);
-    pending::<()>().await;
+    pending().await
 }

@@ -28,12 +28,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorumkv_etcd::call::Call;
 use quorumkv_etcd::server::Server;
 use quorumkv_etcd::service::Service;
 use quorumkv_etcd::store::Accounts;
-use quorumkv_secure::Mode;
-use quorumkv_server::listener::{Connection, ConnectionLimit, Listener};
+use quorumkv_secure::{Mode, alpn};
+use quorumkv_server::listener::{Connection, Listener, MAX_HANDSHAKES};
+use quorumkv_server::logging::LogLimit;
 use sd_notify::NotifyState;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -59,7 +61,10 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 const GOAWAY_GRACE: Duration = Duration::from_secs(1);
 
 /// Bounds the connections to an address for probes. The oldest makes way for a new one.
-const PROBE_CONNECTIONS: usize = 64;
+const PROBE_CONNECTIONS: usize = 256;
+
+/// How long a connection may stay without sending a byte.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The port of one node.
 pub(crate) struct Port {
@@ -69,6 +74,7 @@ pub(crate) struct Port {
     service: Arc<Service>,
     server: Arc<Server>,
     mode: Option<EtcdMode>,
+    refusals: Mutex<LogLimit>,
     closing: CancellationToken,
 }
 
@@ -104,14 +110,14 @@ impl Port {
         let metrics = Arc::clone(&node.metrics);
         let server =
             Server::new(Arc::clone(&service), move |path, code, took| metrics.etcd_called(path, code, took));
-        Self { node: Arc::clone(node), store, accounts, service, server, mode: mode.cloned(), closing }
+        let (mode, refusals) = (mode.cloned(), Mutex::default());
+        Self { node: Arc::clone(node), store, accounts, service, server, mode, refusals, closing }
     }
 
     /// Accepts connections from when the node has caught up until it stops. Earlier ones wait in the backlog, as
     /// with etcd: gRPC clients send nothing to a server that has not greeted them, and use the other nodes.
     /// The addresses for probes answer from the start.
     pub(crate) async fn serve(self, listeners: Vec<(Listener, Endpoint)>) {
-        let total = self.node.limits.connections.available_permits();
         let port = &Arc::new(self);
         let (probes, clients): (Vec<_>, Vec<_>) = listeners.into_iter().partition(|(_, it)| it.is_for_probes);
         for (listener, endpoint) in probes {
@@ -135,19 +141,16 @@ impl Port {
         }
         for (listener, endpoint) in clients {
             tracing::info!(address = %listener.address(), "serving etcd's API");
-            let listener = if endpoint.tls == Mode::Off && security.login() == Mode::Off {
-                listener.refusing(ConnectionLimit::new(total, None))
-            } else {
-                listener.evicting(total)
-            };
+            let is_open = endpoint.tls == Mode::Off && security.login() == Mode::Off;
+            let listener = listener.evicting(if is_open { usize::MAX } else { MAX_HANDSHAKES });
             let this = Arc::clone(port);
             let serve = move |connection| Arc::clone(&this).serve_connection(endpoint.clone(), connection);
             tasks.spawn(listener.serve(tasks.clone(), stopping.clone(), serve));
         }
-        port.announce();
+        stopping.run_until_cancelled(port.announce()).await;
     }
 
-    fn announce(&self) {
+    async fn announce(&self) {
         if let Some(address) =
             self.accounts.unguarded_port().filter(|_| self.accounts.login() == Mode::Require)
         {
@@ -199,7 +202,8 @@ impl Port {
     ) {
         let served = async {
             let accepted =
-                handshake::accept(&self.node, self.mode.as_ref(), &endpoint, stream, address).await;
+                handshake::accept(&self.node, self.mode.as_ref(), &endpoint, stream, address, alpn::HTTP)
+                    .await;
             if let Some((stream, peer)) = accepted {
                 self.server.serve_probes(stream, peer, &self.closing).await;
             }
@@ -210,28 +214,61 @@ impl Port {
         }
     }
 
+    fn log_excess(&self, address: SocketAddr) {
+        if let Some(suppressed) = self.refusals.lock().next(Instant::now()) {
+            tracing::warn!(
+                %address, suppressed,
+                "serving only probes on a connection: reached the limit of clients (--max-connections, or ulimit -n)"
+            );
+        }
+    }
+
     async fn serve_connection(
         self: Arc<Self>,
         endpoint: Endpoint,
         Connection { stream, address, eviction }: Connection,
     ) {
-        let node = &self.node;
-        let Ok(_slot) = node.limits.connections.try_acquire() else { return };
-        let _counted = node.metrics.connected("etcd");
+        let (node, pending) = (&self.node, eviction.handshake());
         let mut evicted = Box::pin(eviction.evicted());
+        let accept = async {
+            let pending = pending;
+            // A silent connection takes no client's slot.
+            timeout(SILENCE_TIMEOUT, pending.begin(&stream)).await.ok()?.then_some(())?;
+            let slot = node.limits.connections.try_acquire().ok();
+            let protocols = if slot.is_some() { alpn::HTTP } else { alpn::HTTP1 };
+            if slot.is_none() {
+                self.log_excess(address);
+            }
+            Some((
+                handshake::accept(node, self.mode.as_ref(), &endpoint, stream, address, protocols).await?,
+                slot,
+            ))
+        };
         let accepted = tokio::select! {
             biased;
-            accepted = handshake::accept(node, self.mode.as_ref(), &endpoint, stream, address) => accepted,
+            accepted = accept => accepted,
             () = &mut evicted => None,
         };
-        let Some((stream, peer)) = accepted else { return };
+        let Some(((stream, peer), slot)) = accepted else { return };
+        let Some(_slot) = slot else {
+            // Boxed, because its future would enlarge that of every connection.
+            return tokio::select! {
+                () = Box::pin(self.server.serve_excess(stream, peer, &self.closing)) => {}
+                () = evicted => {}
+            };
+        };
+        let _counted = node.metrics.connected("etcd");
         let mut overstayed = pin!(handshake::overstayed(node, &endpoint, &peer, stream.is_tls(), evicted));
         let (awaited, go_away) = (node.forwarded.token(), CancellationToken::new());
         let mut served = pin!(self.server.serve_connection(stream, Arc::clone(&peer), &go_away));
         tokio::select! {
             biased;
             () = node.availability.out_of_service() => {}
-            () = &mut overstayed => {}
+            is_evicted = &mut overstayed => {
+                if is_evicted {
+                    return;
+                }
+            }
             () = &mut served => return,
         }
         // Calls in flight complete, and clients send the next ones to other nodes.

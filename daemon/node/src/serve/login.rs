@@ -54,8 +54,12 @@ pub(super) async fn authenticate(node: &Node, greeting: &mut Greeting) -> Result
 /// Whether a client calls itself a node, on a port where that is all a node can do. Such a port admits anybody as a
 /// member anyway. The name keeps kvctl and the client library from what only nodes need.
 pub(super) fn is_node_without_login(node: &Node, role: &Role) -> bool {
-    let is_kvd = |name: &str| name.split([' ', '\'', ',']).next() == Some("kvd");
-    node.users.admits_nodes_without_login() && matches!(role, Role::Client { name } if is_kvd(name))
+    node.users.admits_nodes_without_login() && calls_itself_node(role)
+}
+
+/// Whether a client has the name under which nodes ask each other, for example to rejoin. It proves nothing.
+pub(super) fn calls_itself_node(role: &Role) -> bool {
+    matches!(role, Role::Client { name } if name.split([' ', '\'', ',']).next() == Some("kvd"))
 }
 
 /// Runs SCRAM-SHA-256. An unknown name gets a challenge too, so that the exchange does not tell who exists.

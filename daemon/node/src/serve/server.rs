@@ -1,6 +1,7 @@
 //! The port of a node: hands each connection to the part that serves its role.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 
 use quorumkv_links::AddressBook;
@@ -10,7 +11,7 @@ use quorumkv_links::handshake::{Admitted, Handshake, LocalIdentity, PeerHandler,
 use quorumkv_protocol::ErrorCode;
 use quorumkv_protocol::hello::Role;
 use quorumkv_secure::Security;
-use quorumkv_server::listener::Listener;
+use quorumkv_server::listener::{Listener, MAX_HANDSHAKES};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -21,26 +22,21 @@ use crate::files;
 use crate::shared::{MESH_ROLE, NO_MESH, Principal};
 
 /// Accepts connections until `stop` is cancelled. Each listener comes with whether it is always without TLS.
-pub(crate) fn listen(
-    listeners: Vec<(Listener, bool)>,
-    clients: &Clients,
-    max_connections: usize,
-    stop: &CancellationToken,
-) {
-    // Clients and nodes leave some files for connections without a handshake.
-    let sockets = (max_connections + files::NODES + files::of_handshakes()) / listeners.len();
+pub(crate) fn listen(listeners: Vec<(Listener, bool)>, clients: &Clients, stop: &CancellationToken) {
+    // The other half is for the links of replicas and keepers.
+    let node_slots = Arc::new(Semaphore::new(files::NODES / 2));
     for (listener, is_plain) in listeners {
-        let forwarders = Semaphore::new(files::NODES);
-        let port = Port { clients: clients.clone(), is_plain, forwarders, stop: stop.clone() };
-        PeerListener::spawn(port, listener, sockets, &clients.node.tasks, stop.clone());
+        let node_slots = Arc::clone(&node_slots);
+        let port = Port { clients: clients.clone(), is_plain, node_slots, stop: stop.clone() };
+        PeerListener::spawn(port, listener, MAX_HANDSHAKES, &clients.node.tasks, stop.clone());
     }
 }
 
 struct Port {
     clients: Clients,
     is_plain: bool,
-    /// The free slots for nodes that forward requests. Further ones take a client's slot.
-    forwarders: Semaphore,
+    /// The free slots for nodes that forward requests, or have their own. Further ones take a client's slot.
+    node_slots: Arc<Semaphore>,
     stop: CancellationToken,
 }
 
@@ -92,7 +88,8 @@ impl PeerHandler for Port {
             Role::Forwarder { .. } => true,
             Role::Client { .. } => false,
         };
-        let slot = if forwarded { self.forwarders.try_acquire().ok() } else { None };
+        let is_of_node = forwarded || login::calls_itself_node(&handshake.role);
+        let slot = if is_of_node { self.node_slots.try_acquire().ok() } else { None };
         let Some(_slot) = slot.or_else(|| self.clients.node.limits.connections.try_acquire().ok()) else {
             let message = "this node has as many connections as it accepts: try another node, or later";
             return Err(handshake.refuse(ErrorCode::Overloaded, message).await);

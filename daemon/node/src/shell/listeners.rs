@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
-use quorumkv_server::listener::{ListenError, Listener};
+use quorumkv_server::listener::{ListenError, Listener, SocketBudget};
 
 use super::error::RunError;
 use crate::config::{Config, ConsolePort, Endpoint, Socket};
+use crate::files;
 
 pub(super) struct Listeners {
     /// For clients and other nodes, each with whether it is for plain peer URLs of etcd. That one comes
@@ -43,7 +45,7 @@ impl Listeners {
         }
         let etcd =
             config.etcd_endpoints().into_iter().map(|endpoint| Ok((bind(&endpoint.address)?, endpoint)));
-        Ok(Self {
+        let listeners = Self {
             native,
             admin: config
                 .admin_port
@@ -52,7 +54,18 @@ impl Listeners {
             etcd: etcd.collect::<Result<_, RunError>>()?,
             // It comes last, so that its default never takes one of the node's other ports.
             console: bind_console(config)?,
-        })
+        };
+        Ok(listeners.within(&files::sockets(config.common.max_connections)))
+    }
+
+    fn within(self, budget: &Arc<SocketBudget>) -> Self {
+        let Self { native, admin, etcd, console } = self;
+        Self {
+            native: native.into_iter().map(|(port, is_plain)| (port.within(budget), is_plain)).collect(),
+            admin: admin.map(|port| port.within(budget)),
+            etcd: etcd.into_iter().map(|(port, endpoint)| (port.within(budget), endpoint)).collect(),
+            console: console.map(|port| port.within(budget)),
+        }
     }
 }
 

@@ -24,6 +24,8 @@ pub(super) enum Scope {
     All,
     /// Only metrics, health checks and the version.
     Probes,
+    /// One probe over HTTP/1.1, on a connection beyond the limit of clients.
+    Excess,
 }
 
 pub(super) struct Connection {

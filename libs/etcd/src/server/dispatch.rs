@@ -29,6 +29,9 @@ const GATEWAY_HAS_LEADER: HeaderName = HeaderName::from_static("grpc-metadata-ha
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const GATEWAY_TOKEN: HeaderName = HeaderName::from_static("grpc-metadata-token");
 
+const TOO_MANY_CONNECTIONS: &str =
+    "kvd: this node has as many connections as it accepts: try another node, or later";
+
 /// How much of a client's text an error repeats.
 const QUOTED_CHARS: usize = 200;
 
@@ -51,7 +54,11 @@ pub(super) fn dispatch(connection: &Arc<Connection>, head: &Parts, body: Body) -
     if head.method == Method::OPTIONS {
         return Box::pin(ready(plain(StatusCode::OK, slot)));
     }
-    if connection.scope == Scope::Probes {
+    if connection.scope == Scope::Excess && Probe::at(path).is_none() {
+        let status = Status::new(Code::Unavailable, TOO_MANY_CONNECTIONS);
+        return Box::pin(ready(Reply::error(Encoding::Json, status, slot)));
+    }
+    if connection.scope != Scope::All {
         return Box::pin(probe(head.method.clone(), head.uri.clone(), slot));
     }
     let (encoding, route) = if is_grpc {
@@ -183,7 +190,7 @@ async fn probe(method: Method, uri: Uri, slot: Slot) -> Reply {
     }
     let Connection { server, peer, scope, .. } = &*slot.connection;
     if probe == Probe::Metrics
-        && *scope == Scope::All
+        && *scope != Scope::Probes
         && server.service.guards_metrics()
         && !peer.has_logged_in()
     {

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use super::chunk::Chunk;
-use super::connection::Connection;
+use super::connection::{Connection, Scope};
 use super::dispatch::dispatch;
 use super::exchange::Reply;
 use super::gateway;
@@ -44,6 +44,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let mut served = Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE)
+        .keep_alive(connection.scope != Scope::Excess)
         .max_buf_size(4 * HEADER_BYTES)
         // Otherwise it copies each chunk, whose charge would be released before it is written.
         .writev(true)

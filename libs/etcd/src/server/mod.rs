@@ -107,6 +107,17 @@ impl Server {
         self.serve(stream, peer, Scope::Probes, stop).await;
     }
 
+    /// As [`serve_connection`](Self::serve_connection), for a connection beyond the limit of clients. It may make one
+    /// probe over HTTP/1.1. One of HTTP/2 is closed before its greeting, so that a gRPC client uses another node.
+    pub async fn serve_excess(
+        self: &Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+        peer: Arc<Peer>,
+        stop: &CancellationToken,
+    ) {
+        self.serve(stream, peer, Scope::Excess, stop).await;
+    }
+
     async fn serve(
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send,
@@ -119,8 +130,10 @@ impl Server {
         let transport = &Transport::new(stream);
         let detected = stop.run_until_cancelled(timeout(self.limits.preface, transport.detect())).await;
         let Some(Ok(Ok(protocol))) = detected else { return };
-        if (protocol, scope) == (Protocol::Http2, Scope::All) {
-            transport.count_in(Arc::clone(&self.traffic));
+        match (protocol, scope) {
+            (Protocol::Http2, Scope::All) => transport.count_in(Arc::clone(&self.traffic)),
+            (Protocol::Http2, Scope::Excess) => return,
+            _ => {}
         }
         let connection = &Connection::new(self, peer, scope);
         let serve = async {

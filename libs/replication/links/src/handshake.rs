@@ -12,18 +12,19 @@ use quorumkv_protocol::hello::{HelloError, HelloReply, Limits, Role, Welcome, ne
 use quorumkv_protocol::{ClusterId, ErrorCode, NodeId, Version};
 use quorumkv_secure::{ConnectionGuard, Event, Record, Security};
 use quorumkv_server::Tasks;
-use quorumkv_server::listener::{Connection, Listener};
+use quorumkv_server::listener::{Connection, Listener, PendingHandshake};
 use quorumkv_server::logging::LogLimit;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::address_book::AddressBook;
 use crate::admission::{Admission, Claim, admit, admit_by_policy};
-use crate::frames::{self, ConnectionError, Reader, Writer};
+use crate::frames::{self, ConnectionError, HELLO_TIMEOUT, Reader, Writer};
 use crate::greeting::{Denial, Greeting, refuse};
 use crate::links::{self, OwnerEvent, Peers};
 
-/// The maximum number of connections on a port that is only for other nodes.
+/// The maximum number of pending handshakes on a port that is only for other nodes.
 pub const MAX_PEER_CONNECTIONS: usize = 256;
 
 /// This node, as it presents itself.
@@ -112,7 +113,8 @@ pub struct Handshake {
 }
 
 impl<H: PeerHandler> PeerListener<H> {
-    /// Accepts up to `max_connections` in tasks of `tasks`, until `stopping` is cancelled.
+    /// Accepts connections in tasks of `tasks`, until `stopping` is cancelled. The listener
+    /// [evicts](Listener::evicting) beyond `max_connections`.
     pub fn spawn(
         handler: H,
         listener: Listener,
@@ -135,9 +137,10 @@ impl<H: PeerHandler> PeerListener<H> {
         &self,
         Connection { stream, address, eviction }: Connection,
     ) -> Result<(), ConnectionError> {
+        let pending = eviction.handshake();
         let (handshake, client, _counted) = tokio::select! {
             // Boxed, because TLS and the login would enlarge the future of every open connection.
-            admitted = Box::pin(self.admit(stream, address)) => admitted?,
+            admitted = Box::pin(self.admit(stream, address, pending)) => admitted?,
             () = eviction.evicted() => return Err(ConnectionError::Evicted),
         };
         self.handler.serve(handshake, client).await
@@ -148,7 +151,11 @@ impl<H: PeerHandler> PeerListener<H> {
         &self,
         stream: TcpStream,
         address: SocketAddr,
+        pending: PendingHandshake,
     ) -> Result<(Handshake, Option<H::Client>, ConnectionGuard), ConnectionError> {
+        if !timeout(HELLO_TIMEOUT, pending.begin(&stream)).await.map_err(|_| ConnectionError::Silent)? {
+            return Err(ConnectionError::Closed);
+        }
         let security = self.handler.security();
         let tls = (!self.handler.is_plain()).then_some(security);
         let mut greeting = Greeting::receive(tls, stream, address).await?;

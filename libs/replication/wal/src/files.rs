@@ -8,6 +8,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
+use quorumkv_files::await_descriptor;
 use rustix::fs::{Advice, OFlags};
 
 /// The size and alignment of a block for direct I/O.
@@ -108,7 +109,7 @@ impl Files for FileSystem {
             return Ok(None);
         }
         let mut names = Vec::new();
-        for file in fs::read_dir(directory)? {
+        for file in await_descriptor(|| fs::read_dir(directory))? {
             names.extend(file?.file_name().into_string());
         }
         Ok(Some(names))
@@ -127,7 +128,7 @@ impl Files for FileSystem {
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        File::open(directory)?.sync_all()
+        await_descriptor(|| File::open(directory))?.sync_all()
     }
 
     fn entropy(&self) -> u64 {
@@ -146,7 +147,7 @@ struct DiskFile {
 
 impl DiskFile {
     fn open(path: &Path, options: &mut OpenOptions) -> io::Result<Self> {
-        let file = options.read(true).write(true).open(path)?;
+        let file = await_descriptor(|| options.read(true).write(true).open(path))?;
         let flags = i32::try_from(OFlags::DIRECT.bits()).expect("flags of open are an int");
         let direct = OpenOptions::new().write(true).custom_flags(flags).open(path).ok();
         Ok(Self { file, direct })

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use quorumkv_files::await_descriptor;
 use quorumkv_files::{create_directory, sync_parent};
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -166,11 +167,11 @@ impl LockedDir {
 /// The system's error.
 pub fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_added_extension("new");
-    let mut file = File::create(&new)?;
+    let mut file = await_descriptor(|| File::create(&new))?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+    await_descriptor(|| File::open(path.with_file_name(".")))?.sync_all()
 }
 
 /// The names in a directory.

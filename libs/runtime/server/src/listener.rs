@@ -1,6 +1,7 @@
 //! The accept loop of every port: connection limits, socket options, and the eviction of
 //! connections that do not complete their handshake.
 
+mod budget;
 mod limit;
 #[cfg(test)]
 mod tests;
@@ -15,14 +16,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorumkv_files::is_out_of_descriptors;
 use socket2::{SockRef, TcpKeepalive};
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::limit::PendingHandshakes;
-pub use self::limit::{ConnectionLimit, Eviction, Slot};
+use self::budget::Share;
+pub use self::budget::{Eviction, MAX_HANDSHAKES, PendingHandshake, SocketBudget};
+pub use self::limit::{ConnectionLimit, Slot};
 use crate::logging::LogLimit;
 use crate::tasks::Tasks;
 
@@ -32,9 +35,6 @@ const BACKLOG: u32 = 4096;
 
 /// The pause after the system had no file descriptor or memory for another connection.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long an evicting listener waits for a free slot before it closes the oldest pending handshake.
-const EVICTION_DELAY: Duration = Duration::from_millis(20);
 
 /// Detects a vanished peer after about two minutes. A peer that only stops reading stays connected.
 pub const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
@@ -63,7 +63,11 @@ pub struct Listener {
     address: SocketAddr,
     limit: Arc<ConnectionLimit>,
     /// `Some` if the listener evicts at its limit, and does not refuse.
-    handshakes: Option<PendingHandshakes>,
+    share: Option<Share>,
+    /// The budget from which it takes that share.
+    budget: Option<Arc<SocketBudget>>,
+    /// An accepted connection for which there is no room yet.
+    waiting: Option<(TcpStream, SocketAddr)>,
     warnings: LogLimit,
 }
 
@@ -111,7 +115,8 @@ impl Listener {
 
     fn new(socket: Socket, address: SocketAddr) -> Self {
         let limit = ConnectionLimit::new(usize::MAX, None);
-        Self { sockets: vec![socket], address, limit, handshakes: None, warnings: LogLimit::default() }
+        let (sockets, warnings) = (vec![socket], LogLimit::default());
+        Self { sockets, address, limit, share: None, budget: None, waiting: None, warnings }
     }
 
     /// Also accepts at the addresses of `other`, within this listener's limit.
@@ -127,15 +132,19 @@ impl Listener {
         Self { limit, ..self }
     }
 
-    /// At `total` connections, closes the oldest one without a handshake, so that silent connections keep
-    /// nobody out. If there is none, new connections wait in the backlog.
+    /// Makes [`evicting`](Self::evicting) share a budget with other listeners.
     #[must_use]
-    pub fn evicting(self, total: usize) -> Self {
-        Self {
-            limit: ConnectionLimit::new(total, None),
-            handshakes: Some(PendingHandshakes::default()),
-            ..self
-        }
+    pub fn within(self, budget: &Arc<SocketBudget>) -> Self {
+        Self { budget: Some(Arc::clone(budget)), ..self }
+    }
+
+    /// Closes the oldest connection that still has its [`Eviction`] if `most` have one, or if the budget is used up.
+    /// So idle connections keep nobody out. If there is none, new connections wait in the backlog.
+    /// A listener that shares no budget has `most` connections in all.
+    #[must_use]
+    pub fn evicting(self, most: usize) -> Self {
+        let budget = self.budget.clone().unwrap_or_else(|| SocketBudget::new(most));
+        Self { share: Some(Share::new(budget, most)), ..self }
     }
 
     /// The first bound address.
@@ -167,39 +176,48 @@ impl Listener {
     /// The next connection within the limit. It counts until its slot is dropped. Cancel safe.
     pub async fn accept(&mut self) -> (Connection, Slot) {
         loop {
-            if let Some(handshakes) = &mut self.handshakes {
-                while timeout(EVICTION_DELAY, self.limit.has_capacity()).await.is_err() {
-                    handshakes.evict_oldest();
-                }
-                handshakes.has_room_or_stalls().await;
-            }
-            let (stream, address) = match poll_fn(|cx| self.poll_accept(cx)).await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    if let Some(suppressed) = self.warnings.next(std::time::Instant::now()) {
-                        tracing::warn!(
-                            port = self.address.port(),
-                            suppressed,
-                            "cannot accept a connection: {error}"
-                        );
-                    }
-                    sleep(EXHAUSTED_PAUSE).await;
-                    continue;
+            let address = self.next_address().await;
+            let admitted = match &self.share {
+                Some(share) => Ok(share.admit(address.ip().to_canonical()).await),
+                None => {
+                    self.limit.acquire(address.ip().to_canonical()).map(|slot| (slot, Eviction::default()))
                 }
             };
-            match self.limit.acquire(address.ip().to_canonical()) {
-                Ok(slot) => {
+            let (stream, _) = self.waiting.take().expect("a connection has this address");
+            match admitted {
+                Ok((slot, eviction)) => {
                     // These fail only on a Unix socket, or on a broken connection, which its first read
                     // reports.
                     let _ = stream.set_nodelay(true);
                     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
-                    let eviction = self.handshakes.as_mut().map(PendingHandshakes::begin).unwrap_or_default();
                     return (Connection { stream, address, eviction }, slot);
                 }
                 Err(reason) => {
                     if let Some(suppressed) = self.warnings.next(std::time::Instant::now()) {
                         tracing::warn!(%address, suppressed, "refused a connection: {reason}");
                     }
+                }
+            }
+        }
+    }
+
+    /// Accepts a connection, unless one is waiting, and returns the address of that.
+    async fn next_address(&mut self) -> SocketAddr {
+        loop {
+            if let Some((_, address)) = &self.waiting {
+                return *address;
+            }
+            match poll_fn(|cx| self.poll_accept(cx)).await {
+                Ok(accepted) => self.waiting = Some(accepted),
+                Err(error) => {
+                    if let Some(suppressed) = self.warnings.next(std::time::Instant::now()) {
+                        let port = self.address.port();
+                        tracing::warn!(port, suppressed, "cannot accept a connection: {error}");
+                    }
+                    if let Some(share) = self.share.as_ref().filter(|_| is_out_of_descriptors(&error)) {
+                        share.evict();
+                    }
+                    sleep(EXHAUSTED_PAUSE).await;
                 }
             }
         }

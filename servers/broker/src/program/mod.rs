@@ -18,10 +18,7 @@ use crate::config::{Config, Flags, PROFILE};
 use crate::demo::Demo;
 use crate::dev::Dev;
 use crate::dev::compose::Compose;
-use crate::server::Server;
-
-/// File descriptors reserved for the log, segments and peer connections.
-const RESERVED_FILES: usize = 1_000;
+use crate::server::{OWN_FILES, Server};
 
 /// The program.
 #[derive(Debug)]
@@ -59,7 +56,7 @@ impl Program for Brokerd {
     }
 
     fn run(Config { mut server, .. }: Config) -> Outcome {
-        server.max_connections = fit_connections(server.max_connections, 1, RESERVED_FILES);
+        server.max_connections = fit_connections(server.max_connections, 1, OWN_FILES);
         runtime(PROFILE.name)?.block_on(serve(PROFILE.name, Server::start(server)))
     }
 }

@@ -1,6 +1,7 @@
 //! Joins the cluster: registers this broker, and binds its peer port.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_links::Dialer;
@@ -8,7 +9,7 @@ use quorumkv_protocol::ClusterId;
 use quorumkv_replica::Timestamp;
 use quorumkv_scaling::Pod;
 use quorumkv_server::Tasks;
-use quorumkv_server::listener::Listener;
+use quorumkv_server::listener::{Listener, SocketBudget};
 use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -48,11 +49,12 @@ pub(super) async fn join(
     cluster: &Cluster,
     me: &Broker,
     page_port: Option<u16>,
+    sockets: &Arc<SocketBudget>,
     attempt: &Attempt,
 ) -> Result<Option<Discovery>, StartError> {
     let Attempt { tasks, stopping, .. } = attempt;
     quorumkv_net::persist_in(data_dir.path().join(quorumkv_net::ADDRESSES_FILE));
-    let listener = Listener::bind(config.host, cluster.peer_port)?;
+    let listener = Listener::bind(config.host, cluster.peer_port)?.within(sockets);
     let port = listener.address().port();
     let peer_host = cluster.peer_host.as_ref().unwrap_or(&me.host);
     let address = format!("{peer_host}:{port}");

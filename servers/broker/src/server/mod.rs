@@ -30,6 +30,7 @@ use quorumkv_scaling::Pod;
 use quorumkv_secure::{Mode, Security};
 use quorumkv_server::listener::{Connection, ConnectionLimit, ListenError, Listener};
 use quorumkv_server::logging::LogLimit;
+use quorumkv_server::open_files::other_ports;
 use quorumkv_server::{Tasks, admin};
 use quorumkv_zookeeper::ConnectString;
 use thiserror::Error;
@@ -51,6 +52,9 @@ use crate::storage::rescue::RescueError;
 
 /// Capacity of the queue from all connections to the owner.
 const MAX_EVENTS: usize = 4_096;
+
+/// File descriptors reserved for the log, segments, and the links to other brokers.
+pub(crate) const OWN_FILES: usize = 744;
 
 /// How long in-flight requests may take at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
@@ -223,9 +227,10 @@ impl Server {
         let mut data_dir = DataDir::open(&config.data_dir, config.id)?;
         data_dir.check_complete()?;
         let listener = Listener::bind(config.host, config.port)?;
-        let page_listener = config.page_port.map(|port| Listener::bind(config.host, port)).transpose()?;
-        let admin_listener =
-            config.admin_port.map(|port| Listener::bind(config.admin_host, port)).transpose()?;
+        let others = other_ports(config.max_connections.saturating_add(OWN_FILES));
+        let bind = |host, port| Listener::bind(host, port).map(|listener| listener.within(&others));
+        let page_listener = config.page_port.map(|port| bind(config.host, port)).transpose()?;
+        let admin_listener = config.admin_port.map(|port| bind(config.admin_host, port)).transpose()?;
         let address = listener.address();
         let [page_address, admin_address] =
             [&page_listener, &admin_listener].map(|it| it.as_ref().map(Listener::address));
@@ -245,7 +250,9 @@ impl Server {
         }
         let discovery = match &config.cluster {
             Some(cluster) => {
-                match discovery::join(&mut data_dir, config, cluster, &me, page_port, attempt).await? {
+                match discovery::join(&mut data_dir, config, cluster, &me, page_port, &others, attempt)
+                    .await?
+                {
                     None => return Ok(None),
                     joined => joined,
                 }

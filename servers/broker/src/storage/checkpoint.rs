@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use quorumkv_files::await_descriptor;
 use quorumkv_protocol::{EntryId, frame};
 use serde::{Deserialize, Serialize};
 
@@ -105,13 +106,13 @@ impl Checkpoint {
             (MAGIC, postcard::to_allocvec(self))
         };
         let body = body.map_err(io::Error::other)?;
-        let mut file = File::create(&new)?;
+        let mut file = await_descriptor(|| File::create(&new))?;
         file.write_all(magic)?;
         file.write_all(&body)?;
         file.write_all(&crc32c::crc32c(&body).to_be_bytes())?;
         file.sync_all()?;
         fs::rename(&new, directory.join(NAME))?;
-        File::open(directory)?.sync_all()
+        await_descriptor(|| File::open(directory))?.sync_all()
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorumkv_files::await_descriptor;
 
 pub(crate) use self::cleanup::{move_foreign, remove_partition_dir};
 pub use self::damage::{Replacement, SuspectSegment};
@@ -118,7 +119,7 @@ impl UnsyncedFiles {
     /// A sync failed.
     pub fn sync(&self) -> io::Result<()> {
         self.segments.iter().try_for_each(|segment| segment.sync())?;
-        self.directories.iter().try_for_each(|directory| fs::File::open(directory)?.sync_all())
+        self.directories.iter().try_for_each(|path| await_descriptor(|| fs::File::open(path))?.sync_all())
     }
 }
 

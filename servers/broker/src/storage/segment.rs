@@ -11,6 +11,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorumkv_files::await_descriptor;
 use serde::{Deserialize, Serialize};
 
 use super::retention::{self, milliseconds, now_ms};
@@ -123,7 +124,7 @@ impl Segment {
     /// Begins a new file for this batch.
     pub(super) fn create(directory: &Path, first: &Batch) -> io::Result<Self> {
         let path = directory.join(name(first.base, None));
-        File::create(&path)?;
+        await_descriptor(|| File::create(&path))?;
         let (meta, now) = (
             SegmentMeta { base: first.base, bytes: 0, newest_ms: i64::MIN, rewritten: None },
             SystemTime::now(),
@@ -249,7 +250,7 @@ impl Segment {
 
     /// A missing file is recreated, and its lost content is treated as damage.
     fn writable(&self) -> io::Result<File> {
-        OpenOptions::new().write(true).create(true).truncate(false).open(&self.path)
+        await_descriptor(|| OpenOptions::new().write(true).create(true).truncate(false).open(&self.path))
     }
 
     /// Reads up to `max_bytes` of batches, from the one that contains `offset`.
@@ -306,7 +307,7 @@ impl Segment {
     }
 
     fn reading<T>(&self, read: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
-        let result = File::open(&self.path).and_then(|file| read(&file));
+        let result = await_descriptor(|| File::open(&self.path)).and_then(|file| read(&file));
         result.inspect_err(|_| self.suspect())
     }
 

@@ -7,6 +7,7 @@ use quorumkv_links::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
 use quorumkv_links::{AddressBook, Dialer, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_replica::PersistId;
+use quorumkv_server::listener::SocketBudget;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -36,8 +37,8 @@ pub(super) struct JoinedServer {
 /// directory was replaced, so the server has to start again.
 pub(super) async fn join(
     config: &Config,
-    events: mpsc::Sender<ServerEvent>,
-    peer_events: mpsc::Sender<PeerEvent>,
+    (events, peer_events): (mpsc::Sender<ServerEvent>, mpsc::Sender<PeerEvent>),
+    sockets: &Arc<SocketBudget>,
     tasks: Tasks,
     stopping: &CancellationToken,
     closing: &CancellationToken,
@@ -55,7 +56,9 @@ pub(super) async fn join(
         events: peer_events,
         tasks,
     };
-    let port = PeerPort { local: local.clone(), peers: peers.clone(), events, stopping: stopping.clone() };
+    let sockets = Arc::clone(sockets);
+    let port =
+        PeerPort { local: local.clone(), peers: peers.clone(), events, sockets, stopping: stopping.clone() };
     if let Some(list) = &config.ensemble {
         listen(config, list, &port).await?;
         directory.expect_others();
@@ -127,7 +130,7 @@ async fn listen(config: &Config, list: &EnsembleConfig, port: &PeerPort) -> Resu
         tracing::info!(address = %listener.address(), "listening for peers");
         PeerListener::spawn(
             port.clone(),
-            listener,
+            listener.within(&port.sockets),
             MAX_PEER_CONNECTIONS,
             &port.peers.tasks,
             port.stopping.clone(),

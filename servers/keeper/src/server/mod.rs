@@ -56,6 +56,9 @@ use crate::storage;
 pub use self::four_letter::{UnknownWord, Whitelist, Word};
 pub use self::settings::{Config, Limits};
 
+/// File descriptors reserved for the log, snapshots, libraries, and the links to other servers.
+pub(crate) const OWN_FILES: usize = 100;
+
 /// An event from other servers, for the replica.
 type PeerEvent = quorumkv_links::PeerEvent<crate::core::txn::LoggedTxn>;
 

@@ -13,6 +13,7 @@ use quorumkv_protocol::hello::{Hello, Role};
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ErrorCode, Version};
 use quorumkv_secure::Security;
+use quorumkv_server::listener::SocketBudget;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +93,7 @@ pub(super) struct PeerPort {
     pub(super) local: LocalServer,
     pub(super) peers: Peers<PeerEvent, LoggedTxn>,
     pub(super) events: mpsc::Sender<ServerEvent>,
+    pub(super) sockets: Arc<SocketBudget>,
     pub(super) stopping: CancellationToken,
 }
 

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorumkv_server::Tasks;
 use quorumkv_server::admin::{routes, serve};
-use quorumkv_server::listener::{ConnectionLimit, Listener};
+use quorumkv_server::listener::{ConnectionLimit, Listener, SocketBudget};
+use quorumkv_server::open_files::other_ports;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -24,7 +25,7 @@ use super::listener::Clients;
 use super::outbox::OutboxBudget;
 use super::owner::{Owner, ServerEvent, Sources};
 use super::tls::{Handshakes, Port};
-use super::{Config, StartError, fail, pods, startup, succession};
+use super::{Config, OWN_FILES, StartError, fail, pods, startup, succession};
 use crate::core::Settings;
 use crate::core::ensemble::Provenance;
 use crate::storage::Storage;
@@ -124,8 +125,8 @@ impl Run {
         let probed = may_wait_for_others(config).then(|| config.four_letter_words.clone());
         let joining = async {
             pods::list_all_pods(config).await?;
-            join(config, events_in.clone(), peers_in, tasks.clone(), stopping, &shutdown.linked, to_failure)
-                .await
+            let queues = (events_in.clone(), peers_in);
+            join(config, queues, &ports.others, tasks.clone(), stopping, &shutdown.linked, to_failure).await
         };
         let joined = tokio::select! {
             joined = joining => joined?,
@@ -161,6 +162,8 @@ struct Ports {
     listener: Listener,
     secure: Option<Listener>,
     handshakes: Arc<Handshakes>,
+    /// The budget of the ports for peers, and for health and metrics.
+    others: Arc<SocketBudget>,
 }
 
 impl Ports {
@@ -186,23 +189,26 @@ impl Ports {
             [&secure, &admin_listener].map(|it| it.as_ref().map(Listener::address));
         (config.port, config.admin_port) = (address.port(), admin_address.map(|it| it.port()));
         config.secure_port = secure_address.map(|it| it.port());
+        let others = other_ports(config.limits.connections.saturating_add(OWN_FILES));
         if let Some(listener) = admin_listener {
             tracing::info!(address = %listener.address(), "listening for health and metrics");
             let routes = routes("keeperd", admin.clone(), &config.security);
-            tasks.spawn(serve(listener, routes, config.security.clone(), stopping.clone()));
+            tasks.spawn(serve(listener.within(&others), routes, config.security.clone(), stopping.clone()));
         }
         Ok(Self {
             addresses: Addresses { address, secure_address, admin_address },
             listener,
             secure,
             handshakes,
+            others,
         })
     }
 
     /// Accepts clients, and returns what the owner shares with their connections.
     fn serve_clients(self, config: &Config, shutdown: &Shutdown) -> (Status, Arc<OutboxBudget>) {
-        let Self { addresses: Addresses { address, secure_address, .. }, listener, secure, handshakes } =
-            self;
+        let Self {
+            addresses: Addresses { address, secure_address, .. }, listener, secure, handshakes, ..
+        } = self;
         let Shutdown { tasks, stopping, closing, events, .. } = shutdown;
         let per_address = Some(config.max_client_connections).filter(|&limit| limit > 0);
         let slots = ConnectionLimit::new(config.limits.connections, per_address);

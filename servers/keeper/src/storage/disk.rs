@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorumkv_files::await_descriptor;
 use quorumkv_wal::{FaultHook, Operation};
 
 /// Injected disk faults, for tests.
@@ -32,7 +33,7 @@ impl Faults {
     /// Creates an empty file, replacing an existing one.
     pub(super) fn create(&self, path: &Path) -> io::Result<File> {
         self.attempt(Operation::Create, path)?;
-        File::create(path)
+        await_descriptor(|| File::create(path))
     }
 
     /// Makes what was written to a file durable.
@@ -64,7 +65,7 @@ impl Faults {
     /// Makes the entries of a directory durable.
     pub(super) fn sync_directory(&self, path: &Path) -> io::Result<()> {
         self.attempt(Operation::SyncDirectory, path)?;
-        File::open(path)?.sync_all()
+        await_descriptor(|| File::open(path))?.sync_all()
     }
 
     /// The free bytes on the disk of a directory.

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 use quorumkv_server::listener::{ConnectionLimit, Listener, Slot};
-use quorumkv_server::open_files::{file_limit, fit_connections};
+use quorumkv_server::open_files::{file_limit, fit_connections, share_of_other_ports};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::server::front::{Cancels, Front};
 use crate::server::migration;
 
-/// Open files besides those of clients: ZooKeeper, the applier, comparisons, health and metrics, and the
+/// Open files besides those of clients: ZooKeeper, the applier, comparisons, and the
 /// connections that forward cancel requests to PostgreSQL.
 const RESERVED_FILES: usize = 64 + Cancels::MAX_FORWARDED;
 
@@ -66,8 +66,8 @@ pub(super) async fn accept(
     max_clients: usize,
     ended: CancellationToken,
 ) -> Option<String> {
-    let sockets =
-        file_limit().saturating_sub(RESERVED_FILES + DATABASE_FILES * max_clients).max(2 * max_clients);
+    let taken = RESERVED_FILES + share_of_other_ports() + DATABASE_FILES * max_clients;
+    let sockets = file_limit().saturating_sub(taken).max(2 * max_clients);
     let mut listener = listener.refusing(ConnectionLimit::new(sockets, None));
     let _end_of_threads = ended.clone().drop_guard();
     let mut handles = runtimes(&ended).into_iter().cycle();

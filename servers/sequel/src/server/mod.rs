@@ -28,7 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumkv_secure::Security;
-use quorumkv_server::listener::{ListenError, Listener};
+use quorumkv_server::listener::{ListenError, Listener, SocketBudget};
+use quorumkv_server::open_files::share_of_other_ports;
 use quorumkv_zookeeper::{Access, ConnectString, Session};
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
@@ -412,6 +413,7 @@ fn serve(
         let (status, permits) = (orderer.status.clone(), Arc::clone(&permits));
         let admin = Admin { status, permits, most: max_clients };
         let routes = quorumkv_server::admin::routes("sequeld", admin, &config.security);
+        let listener = listener.within(&SocketBudget::new(share_of_other_ports()));
         tasks.spawn(async move {
             quorumkv_server::admin::serve(listener, routes, config.security, CancellationToken::new()).await;
             Some("health and metrics are no longer served".to_owned())

@@ -22,6 +22,7 @@ const FILES: usize = 256;
 async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
     let zookeeper = ZooKeeper::start(1)?;
     let (directory, port, admin) = (tempfile::tempdir()?, ReservedPort::reserve()?, ReservedPort::reserve()?);
+    let etcd = ReservedPort::reserve()?;
     let address = format!("127.0.0.1:{}", port.port());
     let child = Command::new("sh")
         .args(["-c", &format!("ulimit -n {FILES}; exec \"$0\" \"$@\"")])
@@ -29,6 +30,7 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
         .arg(format!("--data-dir={}", directory.path().join("data").display()))
         .arg(format!("--port={}", port.port()))
         .arg(format!("--admin-port={}", admin.port()))
+        .arg(format!("--etcd-listen=127.0.0.1:{}", etcd.port()))
         .arg(format!("--zookeeper={}/few-files", zookeeper.connect_string()))
         .args(["--cluster-size=1", "--log=warn"])
         .stdin(Stdio::null())
@@ -37,8 +39,13 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
     let client = Client::builder([&address]).timeout(quorumkv_tests::cluster::WAIT_TIMEOUT).connect()?;
     client.put("key", "value").await?;
 
-    // Silent connections do not use up the client slots.
-    let silent = (0..FILES).map(|_| Raw::connect(&address)).collect::<Result<Vec<_>>>()?;
+    // This waits until etcd's port is served.
+    expect_page(etcd.port(), "/livez", 200)?;
+
+    // Silent connections do not use up the client slots, at any port.
+    let ports = [port.port(), admin.port(), etcd.port()].repeat(FILES / 2);
+    let silent = ports.into_iter().map(|port| TcpStream::connect(("127.0.0.1", port)));
+    let silent = silent.collect::<Result<Vec<_>, _>>()?;
     let (mut welcome, mut refused) = (Vec::new(), 0);
     for _ in 0..2 * FILES {
         let mut raw = Raw::connect(&address)?;
@@ -57,12 +64,23 @@ async fn clients_never_take_the_files_that_a_node_needs() -> Result<()> {
         let answer = welcome[0].ask(number + 1, put(format!("key {number}"), value.clone()))?;
         ensure!(matches!(answer, Response::Written(_)), "answered {answer:?}");
     }
-    let mut health = TcpStream::connect(("127.0.0.1", admin.port()))?;
-    health.write_all(b"GET /health/live HTTP/1.1\r\nHost: kvd\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    health.read_to_string(&mut answer)?;
-    ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    expect_page(admin.port(), "/health/live", 200)?;
+    expect_page(etcd.port(), "/livez", 200)?;
+    expect_page(etcd.port(), "/v3/kv/range", 503)?;
+    let mut peer = Raw::connect(&address)?;
+    peer.send(&Hello::new(None, Role::Client { name: "kvd, about to start".to_owned() }))?;
+    ensure!(matches!(peer.receive()?, Some(HelloReply::Welcome(_))), "a node is kept out");
     ensure!(node.0.try_wait()?.is_none(), "the node has exited");
     drop(silent);
+    Ok(())
+}
+
+fn expect_page(port: u16, path: &str, status: u16) -> Result<()> {
+    let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    stream.write_all(
+        format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
+    )?;
+    stream.read_to_string(&mut answer)?;
+    ensure!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {answer}");
     Ok(())
 }

@@ -33,7 +33,7 @@ async fn sequeld_fits_its_connections_to_the_open_files_limit() -> Result<()> {
         sequeld.stdout(Stdio::piped()).stderr(std::fs::File::create(&log)?).kill_on_drop(true).spawn()?;
     let is_lowered = async || {
         let log = std::fs::read_to_string(&log)?;
-        ensure!(log.contains("lowered --max-connections from 90 to 15"), "{log}");
+        ensure!(log.contains("lowered --max-connections from 90 to 13"), "{log}");
         Ok(())
     };
     Ok(wait_until(WAIT_TIMEOUT, "the limit is lowered", is_lowered).await?)

@@ -64,7 +64,7 @@ impl Start {
             node.tasks.spawn(Arc::clone(&console).serve(listener, self.closing.clone()));
             self.console = Some(console);
         }
-        listen(listeners.native, &clients, self.config.common.max_connections, &self.closing);
+        listen(listeners.native, &clients, &self.closing);
         self.until_closing(Arc::clone(&self.hub).run());
         if let Some(pod) = node.settings.pod.clone() {
             self.until_closing(pod.follow());

@@ -1,9 +1,7 @@
 use std::net::Ipv4Addr;
 
-use futures::FutureExt;
 use tokio::io::AsyncReadExt;
 
-use super::limit::MAX_HANDSHAKES;
 use super::*;
 
 fn listener() -> Listener {
@@ -39,34 +37,6 @@ fn the_limit_for_one_address_leaves_others_alone() {
     drop(first);
     let _third = limit.acquire(one).unwrap();
     assert!(limit.acquire(one).is_err());
-}
-
-#[test]
-fn only_the_oldest_pending_handshake_is_evicted() {
-    let mut handshakes = PendingHandshakes::default();
-    let mut pending: Vec<Eviction> = (0..MAX_HANDSHAKES).map(|_| handshakes.begin()).collect();
-    // The second connection completes its handshake, so one more fits.
-    drop(pending.remove(1));
-    pending.extend([handshakes.begin(), handshakes.begin()]);
-    let evicted: Vec<bool> = pending.into_iter().map(|it| it.evicted().now_or_never().is_some()).collect();
-    assert!(evicted[0] && !evicted[1..].contains(&true));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_storm_queues_while_handshakes_complete_and_silence_does_not_block() {
-    let mut handshakes = PendingHandshakes::default();
-    let mut pending: Vec<Eviction> = (0..MAX_HANDSHAKES).map(|_| handshakes.begin()).collect();
-    assert!(handshakes.has_room_or_stalls().now_or_never().is_some(), "all are silent");
-    for _ in 0..3 {
-        drop(pending.pop());
-        assert!(handshakes.has_room_or_stalls().now_or_never().is_some());
-        pending.push(handshakes.begin());
-        assert!(timeout(Duration::from_millis(400), handshakes.has_room_or_stalls()).await.is_err());
-    }
-    assert!(
-        timeout(Duration::from_millis(200), handshakes.has_room_or_stalls()).await.is_ok(),
-        "they have stalled"
-    );
 }
 
 #[tokio::test(start_paused = true)]
