@@ -23,8 +23,8 @@ use tokio::time::timeout;
 use super::quorum::OUTAGE_TIMEOUT;
 use super::store::NodeStore;
 use crate::config::EtcdConfig;
+use crate::shared::Node;
 use crate::shared::unstarted::{Intent, NOBODY, PeerUrls};
-use crate::shared::{Node, Service};
 
 /// How long a measured size of the state is reported. Measuring visits every file.
 const SIZE_LIFETIME: Duration = Duration::from_secs(1);
@@ -151,7 +151,7 @@ impl Cluster for NodeCluster {
             leader: status.leader.map(NodeId::get),
             committed: node.log_indexes().1,
             is_learner: is_listed_as_learner(&node.topology.configurations().latest, node.id),
-            is_serving: node.availability.check(Service::Full).is_ok(),
+            is_reliable: node.is_reliable(),
             faults: faults
                 .into_iter()
                 .filter_map(|(fault, is_present)| is_present.then_some(fault))

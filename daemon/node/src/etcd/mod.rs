@@ -160,6 +160,10 @@ impl Port {
                 "authentication is enabled, but whoever reaches {address} can pose as a node: start with {remedy}"
             );
         }
+        // The next member may be stopped as soon as systemd reports this one as started.
+        while self.node.awaits_vote() {
+            sleep(START_PAUSE).await;
+        }
         if self.mode.is_some()
             && let Err(error) = sd_notify::notify(&[NotifyState::Ready])
         {

@@ -27,7 +27,7 @@ pub(crate) enum Service {
     Forwarded,
     /// A connection of a client that balances its own calls, and has to be told to use other nodes.
     Connection,
-    /// Any request: what watches need, and what health checks report.
+    /// Any request: what watches and health checks need.
     Full,
 }
 

@@ -14,6 +14,7 @@ mod freshness;
 mod health;
 mod load;
 mod open_calls;
+mod reliability;
 pub(crate) mod replies;
 mod scan;
 mod settings;
@@ -62,6 +63,7 @@ use cold_reader::ColdReader;
 use formation::Formation;
 use freshness::Freshness;
 use health::Health;
+use reliability::WritePath;
 use settings::{ClientLimits, NodeSettings};
 use timeline::Timeline;
 use topology::Topology;
@@ -87,6 +89,7 @@ pub(crate) struct Node {
     pub(crate) cold_reader: ColdReader,
 
     pub(crate) health: Health,
+    pub(crate) write_path: WritePath,
     pub(crate) timeline: Timeline,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) load: Arc<Load>,
@@ -138,6 +141,7 @@ impl Node {
             users: Users::new(&config, state.clone(), Arc::clone(&availability), Arc::clone(&freshness)),
             cold_reader: ColdReader::new(state.clone(), tasks.clone(), Arc::clone(&metrics)),
             health: Health::new(Arc::clone(&metrics)),
+            write_path: WritePath::new(config.failover_timeout),
             timeline: Timeline::default(),
             load: Arc::default(),
             open_calls: Arc::new(OpenCalls::new(ClientId::new(rand::random()))),
@@ -185,6 +189,8 @@ impl Node {
         self.freshness.publish(&status);
         self.load.set_leads(status.role == NodeRole::Leader);
         self.topology.publish(&status);
+        let has_more = status.applied < status.last.index || status.lag > 0;
+        self.write_path.publish(status.applied, has_more, Instant::now());
         self.health.publish(status, now);
     }
 

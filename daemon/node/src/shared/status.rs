@@ -123,7 +123,7 @@ impl Node {
         if status.restoring {
             return "a snapshot is being received".to_owned();
         }
-        String::new()
+        self.obstacle().unwrap_or_default().to_owned()
     }
 
     /// On the leader: the members that cannot read the log.
@@ -144,13 +144,12 @@ impl Node {
         })
     }
 
-    /// Whether this node can serve writes and quorum reads. A nearly full disk does not count: a load
-    /// balancer must still send it the deletes that free space.
+    /// Whether this node [is reliable](Self::is_reliable), and has a leader at this moment.
     pub(crate) fn is_ready(&self) -> bool {
-        self.serves_reads() && !self.formation.is_waiting()
+        self.serves_reads() && self.is_reliable()
     }
 
-    /// Like [`is_ready`](Self::is_ready), but writes may still wait for a second voter.
+    /// Whether this node has a leader, and can serve quorum reads.
     pub(crate) fn serves_reads(&self) -> bool {
         let published = self.health.published();
         self.availability.check(Service::Full).is_ok()

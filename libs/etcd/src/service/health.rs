@@ -1,7 +1,7 @@
 //! `/version`, `/metrics`, the health checks over HTTP, and gRPC's health service.
 //!
-//! A check that needs the cluster makes a linearizable read, which waits through a change of the leader. So no
-//! load balancer drops a node for that.
+//! A check that needs the cluster makes a linearizable read, and asks the node whether it is reliable. A change of the
+//! leader fails neither, so no load balancer drops a node for that.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -21,8 +21,23 @@ use crate::messages::{HealthCheckRequest, HealthCheckResponse};
 use crate::status::{Code, Status};
 use crate::store::{Fault, PortTraffic};
 
+/// etcd's tools check a member by a linearizable read of this key, and many by nothing else. So that read fails at a
+/// node that is not reliable.
+pub(super) const PROBED_KEY: &[u8] = b"health";
+
 /// How long a check waits for its read.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a check looks at a node that is not reliable, before it fails. A node that has just started or regained
+/// its quorum may have yet to hear from its leader.
+const LOOKS: usize = 10;
+
+/// The pause between those looks.
+const LOOK_PAUSE: Duration = Duration::from_millis(30);
+
+/// Anyone may see this text, so it names no member.
+const UNRELIABLE: &str =
+    "kvd: this member cannot serve writes, or does not vote yet: its status has the reason";
 
 /// How often a stream of gRPC's health service looks at the node.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -132,7 +147,7 @@ impl Service {
         _: &Call,
         request: HealthCheckRequest,
     ) -> Result<HealthCheckResponse, Status> {
-        match self.serving_status(&request.service) {
+        match self.serving_status(&request.service).await {
             ServingStatus::ServiceUnknown => Err(Status::new(Code::NotFound, "unknown service")),
             status => Ok(HealthCheckResponse { status: status as i32 }),
         }
@@ -146,7 +161,7 @@ impl Service {
     ) -> Result<(), Status> {
         let mut sent = None;
         loop {
-            let status = self.serving_status(&request.service) as i32;
+            let status = self.serving_status(&request.service).await as i32;
             if sent.replace(status) != Some(status) {
                 responses.send(HealthCheckResponse { status }).await?;
             }
@@ -154,11 +169,22 @@ impl Service {
         }
     }
 
+    /// Fails unless the next step of a rolling restart can rely on this node.
+    pub(super) async fn require_reliable(&self) -> Result<(), Status> {
+        for _ in 0..LOOKS {
+            if self.cluster.status().is_reliable {
+                return Ok(());
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+        Err(Status::new(Code::Unavailable, UNRELIABLE))
+    }
+
     /// As in etcd, only the server as a whole has a status. Its name is empty.
-    fn serving_status(&self, service: &str) -> ServingStatus {
+    async fn serving_status(&self, service: &str) -> ServingStatus {
         if !service.is_empty() {
             ServingStatus::ServiceUnknown
-        } else if self.cluster.status().is_serving {
+        } else if self.require_reliable().await.is_ok() {
             ServingStatus::Serving
         } else {
             ServingStatus::NotServing
@@ -219,8 +245,9 @@ impl Service {
     async fn try_read(&self, is_serializable: bool) -> Result<(), Status> {
         if !is_serializable {
             self.store.barrier(Instant::now() + READ_TIMEOUT).await?;
+            self.require_reliable().await?;
         }
-        self.store.item(&Bytes::from_static(b"health"), Projection::Keys).map(drop)
+        self.store.item(&Bytes::from_static(PROBED_KEY), Projection::Keys).map(drop)
     }
 }
 

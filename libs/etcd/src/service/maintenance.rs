@@ -60,7 +60,14 @@ impl Service {
         let header = self.present_header();
         let names_none = request.alarm == AlarmType::None as i32;
         let faults = match AlarmAction::try_from(request.action) {
-            Ok(AlarmAction::Get) => self.cluster.status().faults,
+            Ok(AlarmAction::Get) => {
+                let faults = self.cluster.status().faults;
+                // `etcdctl endpoint health` takes an empty list for health. In etcd, this call goes through the log.
+                if faults.is_empty() {
+                    self.require_reliable().await?;
+                }
+                faults
+            }
             Ok(AlarmAction::Activate) if !names_none => {
                 return Err(Status::new(Code::Unimplemented, ALARMS_NOT_RAISED));
             }

@@ -114,8 +114,9 @@ pub struct NodeStatus {
     pub committed: LogIndex,
     /// Whether the node receives the log, but does not vote.
     pub is_learner: bool,
-    /// Whether clients should use the node. A change of the leader does not affect this.
-    pub is_serving: bool,
+    /// Whether the node serves reads and writes, and votes if it is meant to. A change of the leader does not affect
+    /// this.
+    pub is_reliable: bool,
     /// The node's faults that etcd has an alarm for.
     pub faults: Vec<Fault>,
     /// Why the node is unready or degraded. Empty if it is healthy.

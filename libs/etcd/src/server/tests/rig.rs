@@ -353,7 +353,7 @@ impl Cluster for Node {
     }
 
     fn status(&self) -> NodeStatus {
-        NodeStatus::default()
+        NodeStatus { is_reliable: true, ..NodeStatus::default() }
     }
 
     fn state_bytes(&self) -> BoxFuture<'_, u64> {

@@ -24,6 +24,7 @@ use quorumkv_protocol::command::{Command, CommandResult};
 use quorumkv_protocol::transaction::{Step, Transaction};
 
 use super::Service;
+use super::health::PROBED_KEY;
 use crate::call::Call;
 use crate::messages::{
     CompactionRequest, CompactionResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
@@ -42,6 +43,9 @@ impl Service {
         // Also for an old revision: the header has the present one, and a compaction may have passed it.
         if !self.may_be_stale(&request) {
             self.store.barrier(call.deadline).await?;
+            if request.key == PROBED_KEY && request.range_end.is_empty() {
+                Box::pin(self.require_reliable()).await?;
+            }
         }
         if past_version(request.revision).is_none() && request.range_end.is_empty() {
             let projection = range::projection(&request);
