@@ -64,10 +64,16 @@ impl ServedTime {
         let is_new = self.slow.is_none_or(|slow| confirmed >= slow.waited_until);
         if self.probe.is_none() && is_recent && is_new {
             (self.probe, self.began) = (Some(Probe::new(confirmed, last, turn.now)), turn.now);
+            // The step of the last probe ends where this one begins.
+            if let Some(slow) = self.slow.as_mut().filter(|slow| slow.at == self.served) {
+                slow.wait_until(confirmed);
+            }
         }
         let Some(probe) = self.probe.take_if(|probe| probe.advance(turn)) else { return (self.served, None) };
         self.served = probe.at;
-        let is_slow = mutant!(SlowCommitsLengthenLeases => false, else probe.waited > MAX_STEP);
+        // The measured wait lags by a heartbeat.
+        let is_slow = turn.now.since(probe.at) > MAX_STEP
+            && mutant!(SlowCommitsLengthenLeases => false, else probe.waited >= MAX_STEP / 2);
         let previous = if is_slow { self.slow.replace(probe) } else { None };
         let pace = mutant!(StallCountsAsPace => Duration::MAX, else probe.waited * PACE_FACTOR);
         let count = |slow: Probe| SlowCommit {
@@ -83,14 +89,18 @@ impl Probe {
         Self { at, last, waited: Duration::ZERO, waited_until: at, next: None, chosen: now }
     }
 
+    fn wait_until(&mut self, confirmed: Timestamp) {
+        self.waited += confirmed.since(self.waited_until).min(MAX_STEP);
+        self.waited_until = self.waited_until.max(confirmed);
+    }
+
     /// Returns whether the probe is answered. Until then its wait is measured as served time is, but without the log.
     fn advance(&mut self, turn: &LeaderTurn) -> bool {
         if self.next.is_none() && turn.confirmed >= self.chosen {
             (self.next, self.chosen) = (Some(turn.confirmed), turn.now);
         }
         if let Some(next) = self.next.take_if(|next| *next <= turn.requests_taken) {
-            self.waited += next.since(self.waited_until).min(MAX_STEP);
-            self.waited_until = next;
+            self.wait_until(next);
         }
         mutant!(BackpressureExpiresLeases => true, else self.at <= turn.requests_taken)
             && mutant!(StalledLogExpiresLeases => true, else self.last <= turn.committed)

@@ -12,6 +12,8 @@ use quorumkv_replica::{
 
 use super::State;
 use crate::Keyed;
+use crate::served_time::SlowCommit;
+use crate::timers::Timers;
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -110,21 +112,16 @@ impl Leader {
         self.logged.iter().filter(|(_, control)| is_first(control)).map(|(at, _)| at / 1000).collect()
     }
 
-    /// Sends a renewal of lease 1.
-    fn renew(&mut self) {
+    /// Whether a renewal of lease 1 succeeds.
+    fn renews(&mut self) -> bool {
         let query = LeaseQuery::Renew { leases: vec![LeaseId::new(1)] };
         let request = LeaseRequest {
             token: Token(1),
             query,
             actor: quorumkv_protocol::access::Actor::Anonymous,
-            deadline: Timestamp::MAX,
+            deadline: self.now + TICK,
         };
         self.machine.on_lease_request(request).expect("the machine has leases");
-    }
-
-    /// Whether a renewal of lease 1 succeeds.
-    fn renews(&mut self) -> bool {
-        self.renew();
         self.turn(|_| ());
         self.turn(|_| ());
         matches!(self.replies.pop(), Some((_, Reply::Lease(answer))) if answer.leases.len() == 1)
@@ -160,7 +157,7 @@ fn a_stalled_log_counts_half_a_second() {
 fn slow_disks_add_only_a_few_commits_to_a_lease() {
     for sync in [600, 1_500, 4_000] {
         let mut leader = Leader::new(state(1, 60_000));
-        for _ in 0..80_000 / sync {
+        for _ in 0..100_000 / sync {
             leader.sync(sync, |_| ());
         }
         let end = leader.end_of(1);
@@ -170,17 +167,18 @@ fn slow_disks_add_only_a_few_commits_to_a_lease() {
 }
 
 #[test]
-fn a_holder_that_waits_for_each_answer_keeps_a_lease_that_is_shorter_than_a_commit() {
-    let mut leader = Leader::new(state(1, 2_000));
-    for _ in 0..20 {
-        leader.renew();
-        while leader.replies.pop().is_none() {
-            leader.sync(1_500, |_| ());
-        }
-        // The holder pauses for most of the TTL.
-        leader.sync(1_500, |_| ());
-    }
-    assert_eq!(leader.end_of(1), None);
+fn a_slow_commit_does_not_count_against_a_holder_that_waits_for_it() {
+    let at = |second| Timestamp::ZERO + Duration::from_secs(second);
+    let commit = |second| SlowCommit { since: at(second), uncounted: Duration::from_millis(4_500) };
+    let mut timers = Timers::new(at(0), state(2, 3_000).leases.into_iter());
+    timers.renew(LeaseId::new(1), at(1));
+    timers.advance(at(1));
+    timers.advance(at(6));
+    timers.count(commit(1));
+    assert_eq!(timers.due().collect::<Vec<_>>(), [LeaseId::new(2)]);
+    timers.advance(at(11));
+    timers.count(commit(6));
+    assert_eq!(timers.due().count(), 2);
 }
 
 #[test]
@@ -255,10 +253,7 @@ fn the_deliberate_bugs_are_detected() {
     use quorumkv_mutants::{Mutant, switch_for_this_thread};
     let tests: [(_, fn()); 6] = [
         (Mutant::SlowCommitsLengthenLeases, slow_disks_add_only_a_few_commits_to_a_lease),
-        (
-            Mutant::AwaitedCommitShortensLease,
-            a_holder_that_waits_for_each_answer_keeps_a_lease_that_is_shorter_than_a_commit,
-        ),
+        (Mutant::AwaitedCommitShortensLease, a_slow_commit_does_not_count_against_a_holder_that_waits_for_it),
         (Mutant::StallCountsAsPace, a_stall_counts_as_far_as_the_next_slow_commit_shows_it_to_be_the_pace),
         (Mutant::LeasesWaitForHeartbeats, a_lease_ends_on_time_without_regular_heartbeats),
         (Mutant::LateAnswersExpireLeases, answers_that_queued_up_during_an_outage_expire_nothing),
