@@ -187,6 +187,12 @@ impl<S: StateMachine> Driver<S> {
         members.is_voter(self.me) && members.replacements.iter().all(|replacement| replacement.new != self.me)
     }
 
+    /// Whether this server has yet to become a member, or to replace its predecessor. No other may be stopped then.
+    pub fn is_joining(&self) -> bool {
+        let members = self.replica.committed_configuration();
+        members.member(self.me).is_none() || members.replacements.iter().any(|it| it.new == self.me)
+    }
+
     /// The leader, if that is another server.
     pub fn leader(&self) -> Option<NodeId> {
         self.replica.status().leader.filter(|&leader| leader != self.me)

@@ -48,7 +48,7 @@ impl Monitored for Admin {
                 "this broker is blocked, probably by a stalled disk".to_owned()
             }
             None if !view.is_ready => {
-                "this broker has no leader, is receiving a checkpoint, or is a pod without a vote".to_owned()
+                "this broker has no leader, is receiving a checkpoint, or has yet to get its vote".to_owned()
             }
             None if view.is_disk_full => return Readiness::Degraded("a disk is nearly full".to_owned()),
             None => return Readiness::Ready,

@@ -386,6 +386,7 @@ impl Owner {
             status.leader.is_some() && self.host.now().since(status.leader_heard) <= LEADER_SILENCE;
         let is_ready = hears_leader
             && !self.is_forming()
+            && !self.host.driver.is_joining()
             && !status.restoring
             && status.stall.is_none()
             && self.pod.as_ref().and_then(Pod::unreadiness).is_none();

@@ -61,7 +61,7 @@ impl Monitored for Admin {
                     is_disk_full.then(|| Readiness::Degraded("the disk is nearly full".to_owned()));
                 return self.pod.as_ref().and_then(Pod::unreadiness).or(degraded).unwrap_or(Readiness::Ready);
             }
-            Some(_) => "the server has no leader",
+            Some(_) => "the server has no leader, or has yet to get its vote",
             None if self.owner.get().is_none() => "the server is starting",
             None => "the server is stopping",
         };

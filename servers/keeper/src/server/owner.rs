@@ -394,8 +394,8 @@ impl Owner {
                 self.refresh_status();
                 let (values, metrics) =
                     (four_letter::values(&self.keeper, &self.status), self.keeper.metrics().clone());
-                let is_ready =
-                    (self.keeper.has_leader() || self.status.is_standalone) && !self.keeper.is_forming();
+                let follows = self.keeper.has_leader() && !self.host.driver.is_joining();
+                let is_ready = (follows || self.status.is_standalone) && !self.keeper.is_forming();
                 let (stall, is_disk_full) =
                     (self.host.replica().status().stall, self.storage.is_nearly_full());
                 // The caller may be gone.
