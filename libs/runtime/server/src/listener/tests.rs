@@ -1,6 +1,7 @@
 use std::net::Ipv4Addr;
 
 use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 
 use super::*;
 
