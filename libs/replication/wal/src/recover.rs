@@ -174,6 +174,8 @@ fn clear(disk: &Disk, segment: &Segment, offset: u64, rest: usize) -> Result<(),
 }
 
 #[cfg(test)]
+mod bad_read_tests;
+#[cfg(test)]
 mod fuzz;
 #[cfg(test)]
 mod tests;

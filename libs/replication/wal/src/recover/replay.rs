@@ -1,5 +1,6 @@
 //! Reads a directory: verifies every record, and distinguishes the end of the log from damage.
 
+use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +23,12 @@ use crate::tail::Tail;
 /// most this many times the available bytes.
 const SEARCH_EFFORT: usize = 16;
 
+/// The most replays that find different defects.
+const MAX_REPLAYS: usize = 3;
+
+/// The kind of error for reads of the same bytes that disagree.
+const UNSTABLE: io::ErrorKind = io::ErrorKind::Interrupted;
+
 /// The content of the segments of a directory.
 pub(super) struct ReplayResult {
     pub(super) index: Index,
@@ -42,13 +49,31 @@ pub(super) struct MissingSeal {
 }
 
 /// Replays the segments of a directory; `None` if there are none.
+///
+/// One bad read must not cost the log, so a defect counts only if two replays find it.
 pub(super) fn replay(disk: &Disk, directory: &Path) -> Result<Option<ReplayResult>, OpenError> {
+    let mut defects = Vec::new();
+    while defects.len() < MAX_REPLAYS {
+        match replay_once(disk, directory, !defects.is_empty()) {
+            Err(OpenError::Io(error)) if error.source.kind() != UNSTABLE => return Err(error.into()),
+            Err(error) if !defects.contains(&error.to_string()) => defects.push(error.to_string()),
+            result => return result,
+        }
+    }
+    Err(unstable(directory))
+}
+
+fn unstable(path: &Path) -> OpenError {
+    IoError::at("read", path)(io::Error::new(UNSTABLE, "each read returns other bytes")).into()
+}
+
+fn replay_once(disk: &Disk, directory: &Path, is_repeated: bool) -> Result<Option<ReplayResult>, OpenError> {
     let Some(sequences) = list(disk, directory)? else { return Ok(None) };
-    let mut replay = Replay::default();
+    let mut replay = Replay { is_repeated, ..Replay::default() };
     for sequence in sequences.clone() {
         replay.segment(disk, &segment_path(directory, sequence), sequence, sequence == *sequences.end())?;
     }
-    let Replay { index, log, end, rest, missing_seals, is_sealed } = replay;
+    let Replay { index, log, end, rest, missing_seals, is_sealed, .. } = replay;
     let (index, log) = index.zip(log).expect("a segment was replayed");
     Ok(Some(ReplayResult { index, log, end, rest, missing_seals, is_sealed }))
 }
@@ -78,11 +103,13 @@ struct Replay {
     rest: usize,
     missing_seals: Vec<MissingSeal>,
     is_sealed: bool,
+    /// Whether an earlier replay has found a defect, which the page cache may repeat.
+    is_repeated: bool,
 }
 
 impl Replay {
     fn segment(&mut self, disk: &Disk, path: &Path, sequence: u64, is_last: bool) -> Result<(), OpenError> {
-        let LoadedSegment { file, header, bytes } = load(disk, path, is_last)?;
+        let LoadedSegment { file, header, bytes } = load(disk, path, is_last || self.is_repeated)?;
         if *self.log.get_or_insert(header.log) != header.log {
             return Err(OpenError::Foreign { segment: path.to_owned() });
         }
@@ -101,10 +128,18 @@ impl Replay {
         let seal = encode_seal(header.log, self.end.position, self.end.previous);
         self.is_sealed = rest.starts_with(&seal);
         if !is_last && !self.is_sealed && rest.len() >= SEAL {
-            self.missing_seals.push(MissingSeal { segment, offset, bytes: seal });
+            self.missing_seals.push(MissingSeal { segment: Arc::clone(&segment), offset, bytes: seal });
         }
         // For every segment but the last, the header of the next one says where it ends.
-        if is_last { self.check_end(path, &header, rest) } else { Ok(()) }
+        if !is_last {
+            return Ok(());
+        }
+        self.check_end(path, &header, rest)?;
+        // A bad read of the last records looks like a torn write, and they would be cleared.
+        if self.rest > 0 && segment.file.read_all(true).map_err(IoError::at("read", path))? != bytes {
+            return Err(unstable(path));
+        }
+        Ok(())
     }
 
     /// The segment must begin where the previous one ended. If that one lost records at its end, this check
@@ -174,9 +209,9 @@ struct LoadedSegment {
 /// After a crash of the process alone, the page cache may hold records that the disk does not have. They may
 /// even be marked as clean, if their sync had failed. So the last segment is synced, dropped from the cache,
 /// and read from the disk.
-fn load(disk: &Disk, path: &Path, is_last: bool) -> Result<LoadedSegment, OpenError> {
+fn load(disk: &Disk, path: &Path, from_medium: bool) -> Result<LoadedSegment, OpenError> {
     let file = disk.files().open(path).map_err(IoError::at("open", path))?;
-    let bytes = file.read_all(is_last).map_err(IoError::at("read", path))?;
+    let bytes = file.read_all(from_medium).map_err(IoError::at("read", path))?;
     let found = bytes.len() as u64;
     let wrong_size = |expected| OpenError::Size { segment: path.to_owned(), found, expected };
     let header = bytes.get(..SEGMENT_HEADER).ok_or_else(|| wrong_size(SEGMENT_HEADER as u64))?;

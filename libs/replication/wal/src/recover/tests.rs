@@ -8,10 +8,10 @@ use crate::format::{RecordContext, encode_record};
 use crate::record::Record;
 use crate::tail::InvalidRecord;
 
-const SIZE: u64 = MIN_SEGMENT_BYTES;
+pub(super) const SIZE: u64 = MIN_SEGMENT_BYTES;
 const EPOCH: Epoch = Epoch { counter: 2, node: 1 };
 
-fn header() -> SegmentHeader {
+pub(super) fn header() -> SegmentHeader {
     SegmentHeader {
         log: LogId::new(7),
         sequence: 1,
@@ -25,7 +25,7 @@ fn header() -> SegmentHeader {
 
 /// A directory with one segment of these records. `chain` makes each record's link from that of the one
 /// before.
-fn segment(
+pub(super) fn segment(
     header: &SegmentHeader,
     records: &[Record],
     chain: impl Fn(u32) -> u32,
@@ -44,7 +44,7 @@ fn segment(
     (directory, path)
 }
 
-fn entry(index: u64) -> Record {
+pub(super) fn entry(index: u64) -> Record {
     Record::Entry { mark: Mark { epoch: EPOCH, index }, payload: "x".into() }
 }
 
