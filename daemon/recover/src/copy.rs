@@ -8,6 +8,7 @@ use quorumkv_protocol::lease::{Lease, LeasePhase};
 use crate::RecoverError;
 use crate::new::Inheritance;
 use crate::progress::Progress;
+use crate::salvage::Salvage;
 use crate::survivor::Survivor;
 
 /// The bytes of the state to copy at once.
@@ -21,9 +22,13 @@ pub(crate) fn fill(
     state: &State,
     best: &Survivor,
     survivors: &[Survivor],
+    salvage: Option<&Salvage>,
     skipped_to: Version,
 ) -> Result<Inheritance, RecoverError> {
-    copy(state, best).map_err(RecoverError::make)?;
+    salvage
+        .map_or_else(|| copy(state, best), |salvage| salvage.copy(best, state))
+        .map_err(RecoverError::make)?;
+    best.unapplied.chunks(BATCH).try_for_each(|entries| state.apply(entries)).map_err(RecoverError::make)?;
     // The renewal after a checkpoint may be among the lost entries, so each lease gets its full TTL again.
     let is_checkpointed = |lease: &Lease| matches!(lease.phase, LeasePhase::Checkpointed { .. });
     let leases = state.leases().into_iter().filter(is_checkpointed);
@@ -47,6 +52,5 @@ fn copy(state: &State, best: &Survivor) -> Result<(), Box<dyn std::error::Error>
         copied += chunk.data.len() as u64;
         progress.report(format_args!("copied {} MiB of about {} MiB", copied >> 20, total.max(copied) >> 20));
     }
-    staging.install()?;
-    Ok(best.unapplied.chunks(BATCH).try_for_each(|entries| state.apply(entries))?)
+    Ok(staging.install()?)
 }

@@ -31,7 +31,7 @@ pub struct RecoverFlags {
     /// Only report what would be kept, and what lost
     #[arg(long)]
     pub dry_run: bool,
-    /// Create a new cluster even if the surviving nodes are a quorum of the old one, or from a damaged state
+    /// Create a new cluster even if the surviving nodes are a quorum of the old one, or if keys of a damaged state are lost
     #[arg(long)]
     pub force: bool,
     /// Write the report as JSON

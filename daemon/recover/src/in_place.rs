@@ -14,6 +14,7 @@ use crate::membership_of;
 use crate::new::NewCluster;
 use crate::parse_address;
 use crate::replacement::{self, Replacement};
+use crate::salvage::Salvage;
 use crate::survivor::Survivor;
 
 /// Makes the node of a closed directory the only member of a new cluster. Does nothing if it has no cluster or is
@@ -30,7 +31,7 @@ pub fn in_place<E: From<RecoverError>>(
     if membership_of(kvd_dir)?.is_none() {
         return Ok(());
     }
-    let survivor = Survivor::open(kvd_dir, false, &kvd_dir.with_file_name("."))?;
+    let survivor = Survivor::open(kvd_dir, &kvd_dir.with_file_name("."))?;
     let Configuration { voters, learners, .. } =
         survivor.configurations().pop().unwrap_or(Configuration::UNKNOWN);
     if voters.is_empty() || survivor.last == EntryId::ZERO {
@@ -47,12 +48,15 @@ pub fn in_place<E: From<RecoverError>>(
         );
         return Err(RecoverError::Log { path: kvd_dir.to_owned(), reason }.into());
     }
+    survivor.check_trusted()?;
+    let salvage = Salvage::of(&survivor, &[])?;
+    salvage.iter().try_for_each(|salvage| salvage.check_complete(&survivor))?;
     let last = survivor.last_version();
     tracing::warn!(%last, "making a new cluster of this node alone: writes that only other members have are lost");
     let skipped_to = bump::apply(last, bump::default(survivor.written, SystemTime::now()))?;
     let replacement = Replacement::begin(kvd_dir)?;
     NewCluster::make(&replacement.path(), Some(&parse_address(address)?), |state| {
-        copy::fill(state, &survivor, slice::from_ref(&survivor), skipped_to)
+        copy::fill(state, &survivor, slice::from_ref(&survivor), salvage.as_ref(), skipped_to)
     })?;
     drop(survivor);
     Ok(replacement.commit()?)

@@ -19,6 +19,7 @@ pub mod progress;
 pub mod replacement;
 mod report;
 pub mod restore;
+mod salvage;
 pub mod sizes;
 mod survivor;
 pub mod target;
@@ -43,6 +44,7 @@ use thiserror::Error;
 
 use new::NewCluster;
 use report::Report;
+use salvage::Salvage;
 use survivor::Survivor;
 use target::{Operation, Target};
 
@@ -118,6 +120,29 @@ pub enum RecoverError {
         path: PathBuf,
         /// The kind of damage.
         what: String,
+    },
+    /// Keys of the best state are lost, and the user has not accepted that.
+    #[error(
+        "the state in {path} is damaged, and no log or other directory has {keys} of its keys and {ranges} ranges of keys: nothing was \
+         made; give `kvd recover` the directories of more members, or accept the loss with its --force"
+    )]
+    Incomplete {
+        /// The data directory.
+        path: PathBuf,
+        /// The number of lost keys.
+        keys: usize,
+        /// The number of ranges in which further keys may be lost.
+        ranges: usize,
+    },
+    /// Blocks of a damaged state fail that could be read a moment before.
+    #[error(
+        "the state in {path} reads differently each time ({source}): copy the directories to a sound disk"
+    )]
+    Unreadable {
+        /// The data directory.
+        path: PathBuf,
+        /// The reason.
+        source: kvd_state::ReadError,
     },
     /// A log cannot be used.
     #[error("the log in {path} cannot be used: {reason}")]
@@ -207,11 +232,13 @@ impl RecoverError {
             | Self::NoCluster(_)
             | Self::NoVoter(_)
             | Self::Damaged { .. }
+            | Self::Incomplete { .. }
             | Self::Quorum { .. } => 4,
             Self::DataDir(_)
             | Self::State { .. }
             | Self::NoSpaceToConvert { .. }
             | Self::Copy { .. }
+            | Self::Unreadable { .. }
             | Self::Log { .. }
             | Self::Backup { .. }
             | Self::Make(_)
@@ -234,26 +261,34 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     check_distinct(&flags.directories)?;
     let target = (!flags.dry_run).then(|| Target::claim(&flags.to, Operation::Recover)).transpose()?;
     let scratch = target.as_ref().map_or_else(std::env::temp_dir, Target::work_directory);
-    let survivors = flags
-        .directories
-        .iter()
-        .map(|path| Survivor::open(path, flags.force, &scratch))
-        .collect::<Result<Vec<_>, _>>()?;
+    let survivors = Survivor::open_all(&flags.directories, &scratch)?;
     check_together(&survivors)?;
     // Among equal logs, prefers the one with an undamaged state.
-    let worth = |survivor: &&Survivor| (survivor.last, survivor.state_doubt.is_none());
+    let worth = |survivor: &&Survivor| {
+        (survivor.last, survivor.is_trusted, !survivor.has_bad_blocks, survivor.state_doubt.is_none())
+    };
     let best = survivors.iter().max_by_key(worth).expect("clap demands one directory");
     let bump = flags.bump.unwrap_or_else(|| bump::default(best.written, SystemTime::now()));
     let skipped_to = bump::apply(best.last_version(), bump)?;
-    let report = Report::new(&survivors, best, bump);
+    if !flags.force {
+        best.check_trusted()?;
+    }
+    let salvage = Salvage::of(best, &survivors)?;
+    let report = Report::new(&survivors, best, salvage.as_ref(), bump);
+    if let Some(Err(error)) = salvage.as_ref().filter(|_| !flags.force).map(|it| it.check_complete(best)) {
+        let text = if flags.json { report.json(None) } else { report.findings() };
+        writeln!(io::stdout(), "{}", text.trim_end()).map_err(RecoverError::Output)?;
+        return Err(error);
+    }
     match report.present_voters() {
         _ if flags.force => {}
         0 => return Err(RecoverError::NoVoter(best.path.clone())),
-        _ if report.has_quorum() => return Err(report.quorum_error()),
+        // Damaged nodes may be unable to serve.
+        _ if report.has_quorum() && best.state_doubt.is_none() => return Err(report.quorum_error()),
         _ => {}
     }
     let built = scratch.join("new");
-    let fill = |state: &_| copy::fill(state, best, &survivors, skipped_to);
+    let fill = |state: &_| copy::fill(state, best, &survivors, salvage.as_ref(), skipped_to);
     let made = target.is_some().then(|| NewCluster::make(&built, Some(&address), fill)).transpose()?;
     let text = if flags.json { report.json(made.as_ref()) } else { report.text(made.as_ref(), &flags.to) };
     // Their working copies are in the work directory, and have to be closed before it is removed.

@@ -3,17 +3,22 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
+use bytes::Bytes;
 use quorumkv_protocol::membership::Configuration;
+use quorumkv_records::text::text_or_base64;
 use serde_json::{Value, json};
 
 use crate::RecoverError;
 use crate::new::{NewCluster, OPEN};
+use crate::salvage::Salvage;
 use crate::survivor::Survivor;
 
 /// The findings in the given directories.
 pub(crate) struct Report<'a> {
     survivors: &'a [Survivor],
     best: &'a Survivor,
+    /// Present if the best state has bad blocks.
+    salvage: Option<&'a Salvage>,
     /// The configurations in which the best log was, or may have been, committed. The newest is last.
     configurations: Vec<Configuration>,
     /// The number of versions that the new cluster skips.
@@ -21,8 +26,13 @@ pub(crate) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(crate) fn new(survivors: &'a [Survivor], best: &'a Survivor, bump: u64) -> Self {
-        Self { survivors, best, configurations: best.configurations(), bump }
+    pub(crate) fn new(
+        survivors: &'a [Survivor],
+        best: &'a Survivor,
+        salvage: Option<&'a Salvage>,
+        bump: u64,
+    ) -> Self {
+        Self { survivors, best, salvage, configurations: best.configurations(), bump }
     }
 
     /// The newest configuration of the best log, which is in effect.
@@ -64,6 +74,15 @@ impl<'a> Report<'a> {
 
     /// The human-readable report.
     pub(crate) fn text(&self, made: Option<&NewCluster>, to: &Path) -> String {
+        let last = match made {
+            Some(made) => made.text(self.bump, to, &self.best.cluster.to_string()),
+            None => "nothing was made: leave out --dry-run".to_owned(),
+        };
+        self.findings() + &last
+    }
+
+    /// The report without its last lines, which say what was made.
+    pub(crate) fn findings(&self) -> String {
         let best = self.best;
         let mut text = String::new();
         for survivor in self.survivors {
@@ -88,6 +107,17 @@ impl<'a> Report<'a> {
         }
         let _ = writeln!(text, "kept: {}", self.kept());
         let _ = writeln!(text, "may be lost: {}", self.lost());
+        if let Some(salvage) = self.salvage {
+            let _ =
+                writeln!(text, "repaired: {} keys, from the log or from other directories", salvage.found());
+            for key in salvage.keys.keys() {
+                let _ = writeln!(text, "lost key: \"{}\"", key.escape_ascii());
+            }
+            for (from, to) in &salvage.ranges {
+                let (from, to) = (from.escape_ascii(), to.escape_ascii());
+                let _ = writeln!(text, "lost range: keys from \"{from}\" to before \"{to}\" may be missing");
+            }
+        }
         if let Some((users, roles)) = self.users_and_roles() {
             let _ = writeln!(
                 text,
@@ -98,10 +128,6 @@ impl<'a> Report<'a> {
             if !best.access().settings().is_some_and(|settings| settings.auth_enabled) {
                 let _ = writeln!(text, "warning: {OPEN}");
             }
-        }
-        match made {
-            Some(made) => text.push_str(&made.text(self.bump, to, &best.cluster.to_string())),
-            None => text.push_str("nothing was made: leave out --dry-run"),
         }
         text
     }
@@ -133,7 +159,9 @@ impl<'a> Report<'a> {
             missing => format!("{missing} are missing or incomplete"),
         };
         if self.loses_nothing() {
-            format!("nothing that was acknowledged: that took {quorum} of {voters} nodes, and {missing}")
+            let but =
+                if self.salvage.is_none_or(Salvage::is_complete) { "" } else { ", except the keys below" };
+            format!("nothing that was acknowledged{but}: that took {quorum} of {voters} nodes, and {missing}")
         } else {
             format!(
                 "every version after {}: a write was acknowledged when {quorum} of {voters} nodes had it, and {missing}",
@@ -163,6 +191,12 @@ impl<'a> Report<'a> {
         let latest = self.latest();
         let lost_after = (!self.loses_nothing()).then(|| best.last_version().to_string());
         let (users, roles) = self.users_and_roles().unwrap_or_default();
+        let keys = self.salvage.iter().flat_map(|it| it.keys.keys()).map(|key| named([("key", key)]));
+        let ranges = self
+            .salvage
+            .iter()
+            .flat_map(|it| &it.ranges)
+            .map(|(from, to)| named([("from", from), ("to", to)]));
         json!({
             "old_cluster": best.cluster.to_string(),
             "survivors": survivors,
@@ -171,6 +205,9 @@ impl<'a> Report<'a> {
             "kept_to": best.last_version().to_string(),
             "committed_to": best.state.version().to_string(),
             "may_be_lost_after": lost_after,
+            "repaired_keys": self.salvage.map_or(0, Salvage::found),
+            "lost_keys": keys.collect::<Value>(),
+            "lost_ranges": ranges.collect::<Value>(),
             "users": users,
             "roles": roles,
             "bump": self.bump.to_string(),
@@ -178,4 +215,13 @@ impl<'a> Report<'a> {
         })
         .to_string()
     }
+}
+
+/// An object with these keys of the store. One that is not text is in the member `NAME_base64`.
+fn named<const N: usize>(keys: [(&str, &Bytes); N]) -> Value {
+    let member = |(name, key): (&str, &Bytes)| match text_or_base64(key) {
+        (Some(text), _) => (name.to_owned(), json!(text)),
+        (None, encoded) => (format!("{name}_base64"), json!(encoded)),
+    };
+    Value::Object(keys.into_iter().map(member).collect())
 }

@@ -1,5 +1,6 @@
 //! The data directory of a surviving node.
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -11,7 +12,7 @@ use quorumkv_links::log::{entry_id, epoch, read_entries};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::mutation::{Control, Entry};
-use quorumkv_protocol::{ClusterId, EntryId, Epoch, NodeId, Version};
+use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId, Version};
 use quorumkv_wal as wal;
 
 use crate::RecoverError;
@@ -39,8 +40,15 @@ pub(crate) struct Survivor {
     /// Whether the node has promised more than this directory says. Others may have acknowledged writes with
     /// its votes.
     pub(crate) is_older_copy: bool,
-    /// Why the state may be wrong, if it may.
+    /// The damage of the state, if there is any.
     pub(crate) state_doubt: Option<String>,
+    /// Whether a part of the state cannot be read.
+    pub(crate) has_bad_blocks: bool,
+    /// Whether the readable part of the state is right. A mark of damage that no bad block explains may mean that
+    /// the state differs from those of the other members.
+    pub(crate) is_trusted: bool,
+    /// The log, if it has the state's last entry, and the index after which it begins.
+    log: Option<(wal::Reader, LogIndex)>,
     /// When the log was last written, according to its files. Without a log, when the node got its identity.
     pub(crate) written: SystemTime,
     /// The entries after the state.
@@ -49,6 +57,8 @@ pub(crate) struct Survivor {
     first: Configuration,
     /// The lock that keeps a daemon from using the directory.
     _held: DataDir,
+    /// The place of an empty state that stands in for its own.
+    _empty: Option<tempfile::TempDir>,
     /// The copy that was opened instead of the directory. It is the last field, so it is removed last.
     _copy: Option<WorkingCopy>,
 }
@@ -63,9 +73,53 @@ impl Survivor {
         })
     }
 
-    /// Opens a directory. With `force`, a damaged state is used as far as it can be read. A directory that
-    /// cannot be written is copied into `scratch`. So is one of an earlier release, which must stay able to open it.
-    pub(crate) fn open(path: &Path, force: bool, scratch: &Path) -> Result<Self, RecoverError> {
+    /// Opens directories. The log of one whose state cannot be opened is used with the state of another, or with an
+    /// empty one if it has all entries.
+    pub(crate) fn open_all(paths: &[PathBuf], scratch: &Path) -> Result<Vec<Self>, RecoverError> {
+        let opened: Vec<_> = paths.iter().map(|path| Self::open(path, scratch)).collect();
+        let mut others: Vec<_> = opened.iter().flatten().filter(|it| it.is_trusted).collect();
+        others.sort_by_key(|other| Reverse((other.state_doubt.is_none(), other.applied)));
+        let states: Vec<_> = others.iter().map(|other| other.state.clone()).collect();
+        let substitute = |path: &Path, source: &ConversionError| {
+            let open = |state: &State| {
+                let survivor = Self::open_with(path, scratch, |_| Ok(state.clone())).ok()?;
+                let state_doubt = Some(format!("{source}; it is rebuilt from the log"));
+                survivor.log.is_some().then_some(Self { state_doubt, ..survivor })
+            };
+            states.iter().find_map(&open).or_else(|| {
+                let place = tempfile::tempdir_in(scratch).ok()?;
+                let survivor = open(&State::open(place.path(), Options::default()).ok()?)?;
+                Some(Self { _empty: Some(place), ..survivor })
+            })
+        };
+        let complete = |opened| match opened {
+            Err(RecoverError::State { path, source }) if source.is_damage() => {
+                substitute(&path, &source).ok_or(RecoverError::State { path, source })
+            }
+            opened => opened,
+        };
+        opened.into_iter().map(complete).collect()
+    }
+
+    /// Opens a directory. One that cannot be written is copied into `scratch`. So is one of an earlier release, which
+    /// must stay able to open it.
+    pub(crate) fn open(path: &Path, scratch: &Path) -> Result<Self, RecoverError> {
+        Self::open_with(path, scratch, |state| {
+            convert_and_open(state, Options::default()).map_err(|source| match source {
+                // The advice to leave the directory out would lose data that is intact.
+                ConversionError::NoSpace { needed } => {
+                    RecoverError::NoSpaceToConvert { path: path.to_owned(), mib: needed.div_ceil(1 << 20) }
+                }
+                source => RecoverError::State { path: path.to_owned(), source },
+            })
+        })
+    }
+
+    fn open_with(
+        path: &Path,
+        scratch: &Path,
+        open_state: impl FnOnce(&Path) -> Result<State, RecoverError>,
+    ) -> Result<Self, RecoverError> {
         if !path.join("node.json").is_file() {
             return Err(RecoverError::NoDataDir(path.to_owned()));
         }
@@ -74,18 +128,9 @@ impl Survivor {
         let data_dir = DataDir::open(copy.as_ref().map_or(path, WorkingCopy::path))?;
         let identity = data_dir.identity().clone();
         let membership = identity.membership.ok_or_else(|| RecoverError::NoCluster(path.to_owned()))?;
-        let state =
-            convert_and_open(&data_dir.state(), Options::default()).map_err(|source| match source {
-                // The advice to leave the directory out would lose data that is intact.
-                ConversionError::NoSpace { needed } => {
-                    RecoverError::NoSpaceToConvert { path: path.to_owned(), mib: needed.div_ceil(1 << 20) }
-                }
-                source => RecoverError::State { path: path.to_owned(), source },
-            })?;
-        let state_doubt = match check_state(path, &state) {
-            Err(RecoverError::Damaged { what, .. }) if force => Some(what),
-            checked => checked.map(|()| None)?,
-        };
+        let state = open_state(&data_dir.state())?;
+        let damage = state.find_damage().unwrap_or_else(|error| Some(error.to_string()));
+        let (has_bad_blocks, is_marked) = (damage.is_some(), state.is_marked_damaged());
         let applied = state.applied();
         let mut survivor = Self {
             path: path.to_owned(),
@@ -97,11 +142,15 @@ impl Survivor {
             promise: applied.epoch,
             log_lost: None,
             is_older_copy: data_dir.is_older_copy(),
-            state_doubt,
+            state_doubt: damage.or_else(|| is_marked.then(|| "its node had found that".to_owned())),
+            has_bad_blocks,
+            is_trusted: has_bad_blocks || !is_marked,
+            log: None,
             written: last_written(&data_dir.log(), &path.join("node.json")),
             unapplied: Vec::new(),
             first: membership.configuration,
             _held: data_dir,
+            _empty: None,
             _copy: copy,
         };
         survivor.read_log()?;
@@ -144,7 +193,34 @@ impl Survivor {
             self.unapplied.extend(entries);
             next = self.unapplied.last().map_or(next, |entry| entry.id.index.next());
         }
+        self.log = Some((reader, entry_id(found.base).index));
         Ok(())
+    }
+
+    /// Visits the entries that both the log and the state have. Returns the index after which they begin; `None` if
+    /// they cannot all be read.
+    pub(crate) fn read_applied(&self, mut visit: impl FnMut(&Entry)) -> Option<LogIndex> {
+        let (reader, base) = self.log.as_ref()?;
+        let mut next = base.next();
+        while next <= self.applied.index {
+            let entries: Vec<Arc<Entry>> = read_entries(reader, next, READ_BYTES).ok()?;
+            entries
+                .iter()
+                .filter(|entry| entry.id.index <= self.applied.index)
+                .for_each(|entry| visit(entry));
+            next = entries.last()?.id.index.next();
+        }
+        Some(*base)
+    }
+
+    /// Refuses a state that may be wrong where it can be read.
+    pub(crate) fn check_trusted(&self) -> Result<(), RecoverError> {
+        match &self.state_doubt {
+            Some(what) if !self.is_trusted => {
+                Err(RecoverError::Damaged { path: self.path.clone(), what: what.clone() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The configurations by which its log may have been committed since the state. The newest is last.
@@ -172,18 +248,6 @@ fn last_written(log: &Path, identity: &Path) -> SystemTime {
     newest.or_else(|| identity.metadata().ok()?.modified().ok()).unwrap_or_else(SystemTime::now)
 }
 
-fn check_state(path: &Path, state: &State) -> Result<(), RecoverError> {
-    let damaged = |what| RecoverError::Damaged { path: path.to_owned(), what };
-    if state.is_marked_damaged() {
-        return Err(damaged("its node had found that".to_owned()));
-    }
-    match state.find_damage() {
-        Ok(None) => Ok(()),
-        Ok(Some(what)) => Err(damaged(what)),
-        Err(error) => Err(damaged(error.to_string())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use kvd_data_dir::Membership;
@@ -201,7 +265,7 @@ mod tests {
             .join(Membership { cluster: ClusterId::new(1), configuration: first.clone() })
             .expect("joined");
         drop(data_dir);
-        let survivor = Survivor::open(dir.path(), false, dir.path()).expect("a survivor");
+        let survivor = Survivor::open(dir.path(), dir.path()).expect("a survivor");
         assert_eq!(survivor.configurations(), [first]);
     }
 }

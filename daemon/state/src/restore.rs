@@ -143,7 +143,7 @@ impl Staging {
         self.install_in_steps(|_| ())
     }
 
-    fn store_rows(&mut self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
+    pub(crate) fn store_rows(&mut self, rows: Vec<StoredRow>) -> Result<(), RestoreError> {
         if !self.shared.space.permits_restore() {
             return Err(RestoreError::NoSpace);
         }

@@ -78,6 +78,11 @@ impl Index {
             .unwrap_or_else(|after| after.saturating_sub(1))
     }
 
+    /// No key of this block is lower, and all keys of the blocks before it are.
+    pub(crate) fn separator(&self, block: usize) -> &[u8] {
+        &self.bytes[self.range(block, 0)]
+    }
+
     /// The place of a block's frame in the table.
     pub(crate) fn frame(&self, block: usize) -> Range<u32> {
         let Range { start, end } = self.range(block, 4);

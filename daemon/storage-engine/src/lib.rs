@@ -14,6 +14,7 @@
 //! | `builder`, `table`, `key_check` | write, read and verify one table |
 //! | `layout` | which tables a database consists of |
 //! | `cursor`, `scan`, `gaps`, `snapshot` | reads |
+//! | `salvage` | reads around damaged blocks, offline |
 //! | `edit`, `merge`, `values`, `maintenance` | derive the next layout |
 //! | `database` | publishes layouts, makes them durable, and removes replaced tables |
 
@@ -36,6 +37,7 @@ mod manifest;
 mod merge;
 mod options;
 mod rows;
+mod salvage;
 mod scan;
 mod snapshot;
 mod table;
@@ -51,6 +53,7 @@ pub use error::{Error, Result};
 pub use files::{File, FileSystem, Lock, OsFileSystem};
 pub use maintenance::{Allowance, Step};
 pub use options::{Address, Expiry, Keyspace, Options, Schema};
+pub use salvage::Salvage;
 pub use scan::{Interval, Scan, successor};
 pub use snapshot::{Snapshot, Usage};
 pub use table::Access;
