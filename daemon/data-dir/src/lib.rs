@@ -19,7 +19,7 @@ use quorumkv_links::starts::StartsFile;
 use quorumkv_protocol::membership::{Configuration, Member};
 use quorumkv_protocol::{ClusterId, EntryId, Epoch, LogIndex, NodeId};
 pub use quorumkv_server::data_dir::DataDirError;
-use quorumkv_server::data_dir::{Layout, LockedDir, io_error};
+use quorumkv_server::data_dir::{Layout, LockedDir, io_error, renew_checksum, write_atomic};
 use serde::{Deserialize, Serialize};
 
 const LAYOUT: Layout = Layout {
@@ -110,7 +110,10 @@ impl DataDir {
 
     /// Whether a node has ever opened this directory.
     pub fn exists(path: &Path) -> bool {
-        path.join(LAYOUT.identity).exists()
+        // An error of the disk must not make the directory look unused.
+        path.join(LAYOUT.identity)
+            .try_exists()
+            .unwrap_or_else(|error| error.kind() != io::ErrorKind::NotADirectory)
     }
 
     /// The identity of this node.
@@ -143,6 +146,22 @@ impl DataDir {
         self.log().join("member-since")
     }
 
+    /// The file with what the members gossip, if they have no outside ZooKeeper.
+    #[must_use]
+    pub fn peers(&self) -> PathBuf {
+        self.log().join("peers.json")
+    }
+
+    /// Gives the files of an earlier release their checksums, and corrects flipped bits. That release cannot open the
+    /// directory afterwards.
+    pub fn renew_checksums(&self) {
+        for path in
+            [self.directory.path().join(LAYOUT.identity), self.starts(), self.member_since(), self.peers()]
+        {
+            renew_checksum(&path);
+        }
+    }
+
     /// Whether the node is known to have promised more than this directory says.
     pub fn is_older_copy(&self) -> bool {
         StartsFile(self.starts()).is_marked()
@@ -153,7 +172,8 @@ impl DataDir {
     /// # Errors
     /// [`DataDirError::Io`]
     pub fn mark_removed(&self) -> Result<(), DataDirError> {
-        self.directory.write(REMOVED, &[])
+        let path = self.directory.path().join(REMOVED);
+        write_atomic(&path, &[]).map_err(io_error("write", &path))
     }
 
     /// Whether this node was removed from its cluster.
@@ -295,6 +315,8 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, String> {
 
 #[cfg(test)]
 mod tests {
+    use quorumkv_server::data_dir::read_checked;
+
     use super::*;
 
     #[test]
@@ -320,7 +342,7 @@ mod tests {
         fs::write(first.log().join("1.wal"), "x").expect("written");
         let (second, aside) = first.set_aside().expect("set aside");
         assert!(second.identity().node != old.node && second.identity().membership.is_none());
-        assert_eq!(decode(&fs::read(aside.join("node.json")).expect("kept")), Ok(old));
+        assert_eq!(decode(&read_checked(&aside.join("node.json")).expect("kept")), Ok(old));
         assert!(aside.join("log").join("1.wal").exists() && !second.log().exists());
         let identity = second.identity().clone();
         drop(second);
@@ -329,6 +351,19 @@ mod tests {
         fs::create_dir(third.log()).expect("made");
         let fourth = third.wipe().expect("wiped");
         assert!(fourth.identity().node != identity.node && !fourth.log().exists() && aside.exists());
+    }
+
+    #[test]
+    fn an_identity_of_a_release_gets_a_checksum_and_then_cannot_change_unnoticed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("node.json");
+        fs::write(&file, r#"{"format":1,"node":"0000000000000010","cluster":null}"#).expect("written");
+        DataDir::open(dir.path()).expect("opened").renew_checksums();
+        let text = fs::read_to_string(&file).expect("read");
+        fs::write(&file, text.replace("0010\"", "0011\"")).expect("written");
+        assert_eq!(DataDir::open(dir.path()).expect("corrected").identity().node, NodeId::new(16));
+        fs::write(&file, text.replace("0010\"", "0001\"")).expect("written");
+        assert!(matches!(DataDir::open(dir.path()), Err(DataDirError::Format { .. })));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! It is `DIR.converted` until the converted data has replaced that directory, and `DIR.moved` from then on.
 //! It outlives kvd's data, so stale data is never converted again.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use kvd_recover::membership_of;
 use kvd_recover::replacement::{self, Replacement};
 use kvd_recover::target::failed;
 use quorumkv_protocol::ClusterId;
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{is_damage, read_checked, renew_checksum, write_checked};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -73,11 +73,16 @@ pub(crate) struct Source {
 
 /// Whether this directory has taken over from etcd's files.
 pub(crate) fn exists(kvd_dir: &Path) -> bool {
-    kvd_dir.with_added_extension(MOVED).exists()
+    // An error of the disk must not lead to a second conversion.
+    kvd_dir
+        .with_added_extension(MOVED)
+        .try_exists()
+        .unwrap_or_else(|error| error.kind() != io::ErrorKind::NotADirectory)
 }
 
 /// Records a move if the node has crashed between entering its cluster and [`confirm`].
 pub(crate) fn complete(kvd_dir: &Path) -> Result<(), MoveError> {
+    renew_checksum(&kvd_dir.with_added_extension(MOVED));
     let Some(pending) = read(kvd_dir, CONVERTED)? else { return Ok(()) };
     let entered = membership_of(kvd_dir)?.map(|membership| membership.cluster);
     if entered.is_some() && pending.cluster.map_or_else(|| !exists(kvd_dir), |it| Some(it) == entered) {
@@ -113,7 +118,8 @@ impl Marker {
 
     fn write(&self, kvd_dir: &Path, extension: &str) -> Result<(), MoveError> {
         let path = kvd_dir.with_added_extension(extension);
-        Ok(write_atomic(&path, &serde_json::to_vec(self).map_err(MoveError::make)?).map_err(failed(&path))?)
+        Ok(write_checked(&path, &serde_json::to_vec(self).map_err(MoveError::make)?)
+            .map_err(failed(&path))?)
     }
 }
 
@@ -141,8 +147,9 @@ impl Source {
 
 fn read(kvd_dir: &Path, extension: &str) -> Result<Option<Marker>, MoveError> {
     let path = kvd_dir.with_added_extension(extension);
-    match fs::read(&path) {
+    match read_checked(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if is_damage(&error) => Err(MoveError::DamagedRecord(path)),
         text => serde_json::from_slice(&text.map_err(failed(&path))?)
             .map(Some)
             .map_err(|_| MoveError::DamagedRecord(path)),

@@ -22,7 +22,7 @@ use quorumkv_wal::is_out_of_space;
 use rustix::fs::Advice;
 use xxhash_rust::xxh3::Xxh3;
 
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{read_checked, write_checked};
 
 const START_LENGTH: usize = 1 + 4 + 8;
 const ITEM_LENGTH: usize = 1 + 1 + 8 + 2 + 4 + 4;
@@ -51,7 +51,7 @@ pub(crate) fn repair(database: &Path) -> io::Result<Option<u64>> {
     if whole < length {
         // If the process exits before the tables were compared with what is left, the next one does it.
         if let Some(last) = last
-            && let Err(error) = write_atomic(&note, last.to_string().as_bytes())
+            && let Err(error) = write_checked(&note, format!("{last}\n").as_bytes())
             && !is_out_of_space(&error)
         {
             return Err(error);
@@ -60,8 +60,8 @@ pub(crate) fn repair(database: &Path) -> io::Result<Option<u64>> {
         file.sync_all()?;
         return Ok(last);
     }
-    match fs::read_to_string(note) {
-        Ok(last) => Ok(last.trim().parse().ok()),
+    match read_checked(&note) {
+        Ok(last) => Ok(String::from_utf8_lossy(&last).trim().parse().ok()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

@@ -51,7 +51,7 @@ impl Source {
             .journal_compression(CompressionType::None)
             .max_cached_files(Some(max_open_tables(file_limit())))
             .open()
-            .map_err(|error| classify(path, error))?;
+            .map_err(classify)?;
         let source = Self { database, path: path.to_owned(), applied: EntryId::ZERO };
         if !source.database.keyspace_exists(NAMES[DATA.0]) {
             return Err(Malformed("a database without its keyspace of keys").into());
@@ -68,7 +68,7 @@ impl Source {
             journal::cut_is_checked(path).map_err(failed)?;
         }
         let applied = source.keyspace(NAMES[META.0])?.map(|meta| meta.get(APPLIED)).transpose();
-        let applied = applied.map_err(|error| classify(path, error))?.flatten();
+        let applied = applied.map_err(classify)?.flatten();
         let applied = applied.ok_or(Malformed("a database without an applied entry"))?;
         Ok(Self { applied: decode_id(&applied)?, ..source })
     }
@@ -79,7 +79,7 @@ impl Source {
         row: Guard,
         settings: ClusterSettings,
     ) -> Result<Option<(Bytes, Bytes)>, ConversionError> {
-        let (key, value) = row.into_inner().map_err(|error| classify(&self.path, error))?;
+        let (key, value) = row.into_inner().map_err(classify)?;
         // The value of a dead row may be gone.
         if !is_live(keyspace, &key, settings)? {
             return Ok(None);
@@ -93,7 +93,7 @@ impl Source {
     fn keyspace(&self, name: &str) -> Result<Option<fjall::Keyspace>, ConversionError> {
         let exists = self.database.keyspace_exists(name);
         let opened = exists.then(|| self.database.keyspace(name, KeyspaceCreateOptions::default));
-        opened.transpose().map_err(|error| classify(&self.path, error))
+        opened.transpose().map_err(classify)
     }
 }
 

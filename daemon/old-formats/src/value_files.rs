@@ -35,7 +35,7 @@ pub(crate) fn resolve(database: &Path, record: &[u8]) -> Result<Bytes, Conversio
     let mut value = read(&path, offset, length).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => damaged("it is missing"),
         io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
-        _ => classify(database, error.into()),
+        _ => classify(error.into()),
     })?;
     if crc32c::crc32c(&value) != checksum {
         return Err(damaged("a value does not match its checksum"));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvd_storage_engine::{FileSystem, Lock};
+use quorumkv_files::checksum::{self, Checked, Condition};
 use quorumkv_mutants::mutant;
 use quorumkv_server::data_dir::is_system_entry;
 
@@ -50,24 +51,34 @@ impl StateDir {
     /// The format and the number of the database that is the state; `None` if there has never been one.
     pub(crate) fn current(&self) -> Result<Option<(u32, u64)>, OpenStateError> {
         let damaged = |problem| OpenStateError::Damaged { path: self.path.join(CURRENT), problem };
-        let text = match self.files.read(&self.path.join(CURRENT)) {
-            Ok(text) => String::from_utf8(text).map_err(|_| damaged("it is not text"))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                // The first database is created after `CURRENT`, so a database without `CURRENT` is not a new
-                // state.
-                return match self.databases()?.as_slice() {
-                    [] => self.initialize().map(|()| None),
-                    _ => Err(damaged("it is missing, but there are databases")),
-                };
-            }
-            Err(source) => return Err(self.failed(CURRENT, source)),
-        };
+        let Checked { content, condition } =
+            match checksum::read_with(|| self.files.read(&self.path.join(CURRENT))) {
+                Ok(checked) => checked,
+                Err(error) if checksum::is_damage(&error) => {
+                    return Err(damaged("it does not match its checksum"));
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    // The first database is created after `CURRENT`, so a database without `CURRENT` is not a new
+                    // state.
+                    return match self.databases()?.as_slice() {
+                        [] => self.initialize().map(|()| None),
+                        _ => Err(damaged("it is missing, but there are databases")),
+                    };
+                }
+                Err(source) => return Err(self.failed(CURRENT, source)),
+            };
+        let text = String::from_utf8(content).map_err(|_| damaged("it is not text"))?;
         let (format, number) = parse_current(&text).map_err(|unfit| match unfit {
             InvalidCurrent::Format(found) => OpenStateError::Format { found },
             InvalidCurrent::Damaged(problem) => damaged(problem),
         })?;
         if number != NONE && !self.databases()?.contains(&number) {
             return Err(damaged("the database that it names is missing"));
+        }
+        if condition == Condition::Corrected && format == VERSION {
+            tracing::warn!(target: crate::LOG_TARGET, "{} is damaged: correcting a flipped bit", self.path.join(CURRENT).display());
+            // If this fails, the next start corrects it again.
+            let _ = self.set_current(number);
         }
         Ok((number != NONE).then_some((format, number)))
     }
@@ -95,7 +106,7 @@ impl StateDir {
     /// The first half of [`Self::set_current`], which changes nothing yet.
     pub(crate) fn prepare_current(&self, number: u64) -> io::Result<()> {
         let file = self.files.create(&self.path.join(CURRENT_NEW))?;
-        file.append(current_text(number).as_bytes())?;
+        file.append(&checksum::add(current_text(number).as_bytes()))?;
         mutant!(CurrentNotSynced => (), else file.sync()?);
         mutant!(DatabaseNameNotSynced => Ok(()), else self.files.sync_directory(&self.path))
     }
@@ -195,7 +206,8 @@ pub(crate) fn disk_bytes(path: &Path) -> io::Result<u64> {
 /// refuse it.
 #[must_use]
 pub fn needs_conversion(path: &Path) -> bool {
-    let current = fs::read_to_string(path.join(CURRENT)).ok().and_then(|text| parse_current(&text).ok());
+    let current = checksum::read(&path.join(CURRENT)).ok();
+    let current = current.and_then(|it| parse_current(std::str::from_utf8(&it.content).ok()?).ok());
     current.is_some_and(|(format, number)| format < OLDEST_NATIVE_VERSION && number != NONE)
 }
 

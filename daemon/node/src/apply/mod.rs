@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvd_machine::{KeyView, StateView, Visitor};
 use kvd_old_formats::{ConversionError, convert_and_open};
-use kvd_state::{Options, ReadError, State};
+use kvd_state::{OpenStateError, Options, ReadError, State};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -35,11 +35,13 @@ use crate::fatal::die;
 /// Opens the state in `dir`. A damaged state is rebuilt if the log has every entry from the first one on.
 /// Nothing is lost then, and no other node is needed, which may not exist.
 pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<State, ConversionError> {
-    let error = match convert_and_open(dir, options) {
+    let open = || convert_and_open(dir, options);
+    // One bad read must not cost the state, so damage counts only if it is found twice.
+    let error = match open().or_else(|error| if error.is_damage() { open() } else { Err(error) }) {
         Err(error) if error.is_damage() => error,
         // Nothing else can be freed before the state is open.
         Err(error) if error.is_out_of_space() && wal::Log::remove_spares(log).is_ok() => {
-            return convert_and_open(dir, options);
+            return open();
         }
         opened => return opened,
     };
@@ -49,8 +51,10 @@ pub(crate) fn open_state(dir: &Path, log: &Path, options: Options) -> Result<Sta
                 "the state is damaged: {error}. It is rebuilt from the log, which has all entries"
             );
             State::forget(dir)?;
-            convert_and_open(dir, options)
+            open()
         }
+        // The log may have all entries, so the state is not lost yet.
+        Err(wal::OpenError::Io(failure)) => Err(OpenStateError::io(log, failure.source).into()),
         _ => Err(error),
     }
 }

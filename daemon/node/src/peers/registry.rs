@@ -1,6 +1,7 @@
 //! The directory on disk, and as the rest of the node reads it.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use futures::future::BoxFuture;
 use kvd_data_dir::{Membership, encode_membership};
 use kvd_election::{Members, PeerRegistry, Starts};
 use quorumkv_protocol::NodeId;
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{read_checked, write_checked};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -54,13 +55,14 @@ impl Mesh {
     }
 
     /// Returns when a peer knows a higher start counter than this run has stored. The peer was down at the start, and
-    /// the data directory is an older copy.
-    pub(crate) async fn outdated(&self) {
+    /// the data directory is an older copy. `stored` is the counter in that directory before this run.
+    pub(crate) async fn outdated(&self, stored: Option<u64>) {
         let mut changes = self.changes.subscribe();
         loop {
             // In this order, a counter that is stored meanwhile is not taken for a peer's.
             let known = self.known_starts(self.node.id);
-            if self.shared.lock().counted.zip(known).is_some_and(|(own, known)| known.count > own) {
+            if self.shared.lock().counted.or(stored).zip(known).is_some_and(|(own, known)| known.count > own)
+            {
                 return;
             }
             changes.changed().await.expect("the mesh holds the sender");
@@ -111,7 +113,7 @@ impl Mesh {
             if self.shared.lock().stored.as_ref() != Some(&directory) {
                 self.record_urls(&directory, &mut recorded).await;
                 let (path, text) = (file.clone(), encode(&directory));
-                match spawn_blocking(move || write_atomic(&path, &text))
+                match spawn_blocking(move || write_checked(&path, &text))
                     .await
                     .unwrap_or_else(|it| Err(it.into()))
                 {
@@ -182,9 +184,14 @@ fn decode(text: &[u8]) -> serde_json::Result<Directory> {
 
 /// The stored directory. The peers restore one that is missing or damaged.
 fn read(file: &Path) -> Option<Directory> {
-    let stored = decode(&std::fs::read(file).ok()?);
-    let stored = stored.inspect_err(|error| tracing::warn!("ignoring {}: {error}", file.display()));
-    stored.ok().filter(|directory| directory.configuration.is_sound())
+    match read_checked(file).and_then(|text| Ok(decode(&text)?)) {
+        Ok(directory) => Some(directory).filter(|directory| directory.configuration.is_sound()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => {
+            tracing::warn!("ignoring {}, which the other members restore: {error}", file.display());
+            None
+        }
+    }
 }
 
 #[cfg(test)]

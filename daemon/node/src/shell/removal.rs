@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorumkv_protocol::{ClusterId, LogIndex};
 use quorumkv_replica::{Status, Timestamp};
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{read_checked, write_checked};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -56,13 +56,13 @@ pub(super) fn has_leader(status: &Status, now: Timestamp) -> bool {
 
 async fn load(file: &Path) -> Option<LogIndex> {
     let file = file.to_owned();
-    let text = spawn_blocking(move || std::fs::read_to_string(file)).await.ok()?.ok()?;
-    text.trim_end().parse().ok().map(LogIndex::new)
+    let text = spawn_blocking(move || read_checked(&file)).await.ok()?.ok()?;
+    std::str::from_utf8(&text).ok()?.trim_end().parse().ok().map(LogIndex::new)
 }
 
 /// Returns whether the index is durable. The log and the state report a disk that fails.
 async fn store(file: &Path, since: LogIndex) -> bool {
     let file = file.to_owned();
-    let written = spawn_blocking(move || write_atomic(&file, format!("{since}\n").as_bytes()));
+    let written = spawn_blocking(move || write_checked(&file, format!("{since}\n").as_bytes()));
     matches!(written.await, Ok(Ok(())))
 }

@@ -1,15 +1,18 @@
 //! Compares a node's [start counter](quorumkv_links::starts) with that in ZooKeeper. A directory with a lower number is an
-//! older copy, and counts as a lost disk.
+//! older copy, and counts as a lost disk. If no quorum is left without such copies, all voters elect together.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use kvd_data_dir::decode_membership;
 use kvd_election::{Coordinator, Starts};
-use quorumkv_links::starts::{COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile};
+use quorumkv_links::starts::{
+    COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile, copies_block_quorum,
+};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{ClusterId, NodeId};
+use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -23,12 +26,19 @@ use crate::shared::{Leadership, Node};
 /// A leader is asked only after this time, so that ZooKeeper is heard first if both are there.
 const ZOOKEEPER_HEAD_START: Duration = Duration::from_secs(2);
 
+/// The pause between two looks for older copies, while the node is without a leader.
+const COPIES_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a node with the latest directory restarts.
+const NEEDS_COPIES: &str =
+    "no quorum is left without the voters that have older copies of their data directories";
+
 /// The result of checking a node's directory, if the node may continue.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum DirectoryCheck {
     /// The directory holds all of the node's promises.
     Intact,
-    /// The directory is an older copy, as are those of all voters.
+    /// No quorum is left without older copies, so the next leader needs the promises of all voters.
     OnlyCopies,
     /// The directory is an older copy, and others lead. The text is for display.
     Outdated(String),
@@ -46,7 +56,7 @@ pub(super) struct StartCounter {
     pub(super) coordinator: Coordinator,
     /// The number in the directory, from the moment on at which it may grow.
     pub(super) number: Arc<AtomicU64>,
-    /// Whether ZooKeeper has already shown that the directory is an older copy. Then the word of a leader
+    /// Whether ZooKeeper has already shown that the directory is an older copy, or needs the votes of some. Then the word of a leader
     /// does not suffice.
     pub(super) is_known_outdated: bool,
     /// Cancelled if ZooKeeper shows that after the node has continued. The owner then stops at once, and the
@@ -75,9 +85,9 @@ pub(super) async fn check(
     );
     tokio::select! {
         biased;
-        known = counter.count() => match known {
+        known = async { counter.count(counter.judge().await).await } => match known {
             StartVerdict::Latest(count) => {
-                counter.keep_counting(node, count);
+                counter.keep_counting(node, count, false);
                 DirectoryCheck::Intact
             }
             StartVerdict::OnlyCopies(count) => counter.resume_from_copies(node, count),
@@ -93,11 +103,36 @@ pub(super) async fn check(
 }
 
 impl StartCounter {
+    /// The number in the directory.
+    fn ours(&self) -> u64 {
+        self.file.read().unwrap_or_else(|error| die(&error.to_string()))
+    }
+
+    /// The counter of a node, as ZooKeeper has it.
+    async fn known(&self, node: NodeId) -> Starts {
+        retry(|| self.coordinator.starts(node.get(), ZOOKEEPER_TIMEOUT)).await.unwrap_or_default()
+    }
+
+    /// Whether this voter has no quorum without older copies, and has not been marked for that.
+    async fn needs_copies(&self) -> bool {
+        let members = self.configuration().await;
+        let voters = || members.voters.iter().map(|voter| voter.node);
+        let starts = join_all(voters().map(|voter| self.known(voter))).await;
+        voters().zip(&starts).any(|(voter, starts)| voter == self.node && !starts.with_copy)
+            && copies_block_quorum(starts.iter().map(|starts| starts.with_copy))
+    }
+
+    /// Compares the directory with what ZooKeeper knows.
+    async fn judge(&self) -> StartVerdict {
+        let (known, needs_copies) = tokio::join!(self.known(self.node), self.needs_copies());
+        match known.judge(self.ours()) {
+            StartVerdict::Latest(count) if needs_copies => StartVerdict::OnlyCopies(count),
+            verdict => verdict,
+        }
+    }
+
     /// Counts this start, unless ZooKeeper has a higher number than the directory.
-    async fn count(&self) -> StartVerdict {
-        let ours = self.file.read();
-        let known = retry(|| self.coordinator.starts(self.node.get(), ZOOKEEPER_TIMEOUT)).await;
-        let verdict = known.unwrap_or_default().judge(ours);
+    async fn count(&self, verdict: StartVerdict) -> StartVerdict {
         match verdict {
             StartVerdict::Latest(count) => self.count_start(Starts::at(count)).await,
             StartVerdict::OnlyCopies(count) => self.count_start(Starts { count, with_copy: true }).await,
@@ -132,22 +167,27 @@ impl StartCounter {
 
     /// Describes a directory that knows of fewer starts than ZooKeeper, for display.
     fn describe(&self, known: u64) -> String {
-        let ours = self.file.read();
+        let ours = self.ours();
         format!("the data directory is an older copy: it has the number {ours}, and the latest {known}")
     }
 
-    /// This node's directory is an older copy. Waits until others lead, who can restore it, or until it is
-    /// clear that every voter has such a copy, so that nobody knows more.
-    async fn wait_for_others(&self, node: &Node, known: u64) -> DirectoryCheck {
+    /// This node's directory is an older copy. Waits until others lead, who can restore it, or until every
+    /// voter is marked, so that none leads without the promises of all.
+    async fn wait_for_others(&self, node: &Arc<Node>, mut known: u64) -> DirectoryCheck {
         let what = self.describe(known);
         tracing::error!(node = %self.node, "{what}: what it has promised since is lost, so it does not vote");
         node.health.set_forming(format!(
-            "{what}: it waits for a leader among the other nodes, to be restored. If no majority is left that has more, \
+            "{what}: it waits for a leader among the other nodes, to be restored, or for all voters, to continue from the newest data. If one is gone for good, \
              `kvctl recover` makes a new cluster of all that is left"
         ));
         self.mark();
-        self.store_in_zookeeper(Starts { count: known, with_copy: true }).await;
         loop {
+            // A peer that starts later may know a higher number, which replaces the marked one.
+            let now = self.known(self.node).await;
+            known = known.max(now.count);
+            if !now.with_copy {
+                self.store_in_zookeeper(Starts { count: known, with_copy: true }).await;
+            }
             let members = self.configuration().await;
             if let Some(address) = self.runs_at(node, &members).await {
                 return DirectoryCheck::RunsAt(address);
@@ -155,11 +195,7 @@ impl StartCounter {
             if self.others_lead(node, &members).await {
                 return DirectoryCheck::Outdated(what);
             }
-            if self.all_are_copies(&members).await {
-                tracing::warn!(
-                    "all nodes have come back with older copies of their directories: the cluster continues with the latest of them, \
-                     and what was written after it is lost"
-                );
+            if self.all_are_marked(&members).await {
                 self.count_start(Starts { count: known.saturating_add(1), with_copy: true }).await;
                 return self.resume_from_copies(node, known.saturating_add(1));
             }
@@ -194,31 +230,62 @@ impl StartCounter {
         }
     }
 
-    async fn all_are_copies(&self, members: &Configuration) -> bool {
+    async fn all_are_marked(&self, members: &Configuration) -> bool {
         for voter in members.voters.iter().filter(|voter| !is_unstarted(&voter.address)) {
-            let starts = retry(|| self.coordinator.starts(voter.node.get(), ZOOKEEPER_TIMEOUT)).await;
-            if !starts.is_some_and(|starts| starts.with_copy) {
+            if !self.known(voter.node).await.with_copy {
                 return false;
             }
         }
         members.is_voter(self.node)
     }
 
-    fn resume_from_copies(&self, node: &Node, count: u64) -> DirectoryCheck {
-        self.keep_counting(node, count);
+    fn resume_from_copies(&self, node: &Arc<Node>, count: u64) -> DirectoryCheck {
+        tracing::warn!(
+            "no quorum is left without older copies of data directories: once all voters run, the cluster continues from the \
+             newest data on any of them, and what was written after it is lost"
+        );
+        self.keep_counting(node, count, true);
         DirectoryCheck::OnlyCopies
+    }
+
+    /// Restarts the node when it turns out to need the votes of older copies. That ends whatever it has begun with
+    /// their originals, such as its leadership.
+    async fn watch_for_copies(&self, node: &Node) {
+        loop {
+            sleep(COPIES_INTERVAL).await;
+            let is_stranded =
+                node.topology.leadership() == Leadership::Unknown || node.availability.is_cut_off();
+            if is_stranded && self.needs_copies().await {
+                return self.restart(node, NEEDS_COPIES);
+            }
+        }
+    }
+
+    fn restart(&self, node: &Node, why: &str) {
+        tracing::error!("{why}: restarting");
+        self.outdated_signal.cancel();
+        node.stopping.cancel();
     }
 
     /// Continues counting while the node runs. So a copy of the directory that is made now is recognised if
     /// it is put back later.
-    fn keep_counting(&self, node: &Node, count: u64) {
+    fn keep_counting(&self, node: &Arc<Node>, count: u64, is_marked: bool) {
+        let (counter, watched) = (self.clone(), Arc::clone(node));
+        node.tasks
+            .spawn_until(node.stopping.clone(), async move { counter.watch_for_copies(&watched).await });
         let (counter, mut leadership) = (self.clone(), node.topology.watch_leadership());
-        let stopping = node.stopping.clone();
+        let (stopping, counted, at_start) =
+            (node.stopping.clone(), Arc::clone(node), node.state().applied().epoch);
         node.tasks.spawn(async move {
-            // Until there is a leader, ZooKeeper may have to show the others that this node has a copy. After
-            // that, it holds all that was acknowledged.
-            let led =
-                async { leadership.wait_for(|leadership| *leadership != Leadership::Unknown).await.is_ok() };
+            // Counting ends the mark, which has to stay until a quorum has the best log.
+            let led = async {
+                let is_led =
+                    leadership.wait_for(|leadership| *leadership != Leadership::Unknown).await.is_ok();
+                while is_marked && !has_committed_under_leader(&counted, at_start) {
+                    sleep(PAUSE).await;
+                }
+                is_led
+            };
             if stopping.run_until_cancelled(led).await != Some(true) {
                 return;
             }
@@ -253,18 +320,28 @@ impl StartCounter {
         }
     }
 
-    /// Counts this start once ZooKeeper answers. If the directory turns out to be an older copy, the node
-    /// restarts.
-    async fn count_late(&self, node: &Node) {
-        let known = match node.stopping.run_until_cancelled(self.count()).await {
-            Some(StartVerdict::Older(known)) => known,
-            Some(StartVerdict::Latest(count) | StartVerdict::OnlyCopies(count)) => {
-                return self.keep_counting(node, count);
+    /// Counts this start once ZooKeeper answers. If the node should not have continued, it restarts.
+    async fn count_late(&self, node: &Arc<Node>) {
+        let counted = async {
+            match self.judge().await {
+                StartVerdict::Latest(count) => {
+                    self.count_start(Starts::at(count)).await;
+                    self.keep_counting(node, count, false);
+                }
+                StartVerdict::OnlyCopies(_) => self.restart(node, NEEDS_COPIES),
+                StartVerdict::Older(known) => self.restart(node, &self.describe(known)),
             }
-            None => return,
         };
-        tracing::error!("{}: restarting", self.describe(known));
-        self.outdated_signal.cancel();
-        node.stopping.cancel();
+        node.stopping.run_until_cancelled(counted).await;
+    }
+}
+
+/// Whether the node has applied an entry of its present leader.
+fn has_committed_under_leader(node: &Node, at_start: Epoch) -> bool {
+    let applied = node.state().applied().epoch;
+    match node.topology.leadership() {
+        Leadership::Unknown => false,
+        Leadership::Leading => applied > at_start,
+        Leadership::Following { epoch, .. } => applied >= epoch,
     }
 }

@@ -81,7 +81,7 @@ struct Start {
     data_dir: DataDir,
     done: mpsc::UnboundedSender<crate::shared::Done>,
     closing: CancellationToken,
-    /// Whether ZooKeeper has shown at the last start that the data directory is an older copy.
+    /// Whether ZooKeeper has shown at the last start that the data directory is an older copy, or needs the votes of some.
     is_known_outdated: bool,
     /// Cancelled if ZooKeeper shows that after this node has begun to take part in the protocol.
     outdated_signal: CancellationToken,
@@ -140,6 +140,7 @@ async fn run_once(
     let (done_in, done) = mpsc::unbounded_channel();
     let opened = open(data_dir, outdated, &config, &routes, &metrics, &done_in)?;
     let Opened { data_dir, state, log, recovered, lost } = opened;
+    data_dir.renew_checksums();
     let node = Arc::new(Node::new(Parts {
         id: data_dir.identity().node,
         config: config.clone(),

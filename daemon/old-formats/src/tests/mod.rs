@@ -187,20 +187,12 @@ fn a_state_that_the_earlier_release_is_using_is_refused() {
 fn an_old_state_that_cannot_be_opened_is_taken_for_damaged_only_if_it_is() {
     use fjall::{Error, LsmError};
 
-    let dir = tempdir().expect("a directory");
-    let error = |error: Error| crate::error::classify(dir.path(), error).is_damage();
+    let error = |error: Error| crate::error::classify(error).is_damage();
     assert!(error(Error::Storage(LsmError::InvalidTrailer)));
     assert!(error(Error::Io(std::io::ErrorKind::UnexpectedEof.into())));
     assert!(!error(Error::Storage(LsmError::InvalidVersion(9))), "that of another version of fjall");
     assert!(!error(Error::InvalidVersion(None)));
     assert!(!error(Error::Io(std::io::ErrorKind::PermissionDenied.into())));
     assert!(!error(Error::Locked));
-
-    // An error of the medium shows a loss only if the content cannot be read, because syncs fail as well.
-    let refused = || Error::Io(std::io::Error::from_raw_os_error(5));
-    drop(open(&dir.path().join("state")));
-    assert!(!error(refused()), "all of it can be read");
-    // A file that cannot be opened cannot be read, not even by root.
-    std::os::unix::fs::symlink("nowhere", dir.path().join("state").join("table")).expect("made");
-    assert!(error(refused()), "a file cannot be read");
+    assert!(!error(Error::Io(std::io::Error::from_raw_os_error(5))), "an IO error may pass");
 }

@@ -218,7 +218,13 @@ fn damage_to_the_directory_is_found() {
     drop(open(dir.path()));
     let current = dir.path().join("CURRENT");
     let good = fs::read_to_string(&current).expect("read");
-    assert_eq!(good, "quorumkv state format 7\n1\n");
+    assert!(good.starts_with("quorumkv state format 7\n1\nchecksum "), "{good}");
+    // Without a checksum, this bit would say that there is no database.
+    fs::write(&current, good.replace("\n1\n", "\n0\n")).expect("write");
+    fs::write(dir.path().join("state-1/kept"), "").expect("write");
+    drop(open(dir.path()));
+    assert!(dir.path().join("state-1/kept").exists());
+    assert_eq!(fs::read_to_string(&current).expect("read"), good);
     for bad in [
         "",
         "quorumkv",
@@ -231,7 +237,7 @@ fn damage_to_the_directory_is_found() {
     }
     fs::write(&current, [0xff]).expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
-    fs::write(&current, good.replace("format 7", "format 1")).expect("write");
+    fs::write(&current, "quorumkv state format 1\n1\n").expect("write");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Format { found: 1 })));
     fs::remove_file(&current).expect("remove");
     assert!(matches!(State::open(dir.path(), options()), Err(OpenStateError::Damaged { .. })));
@@ -267,5 +273,5 @@ fn format_6_opens_in_place_and_is_marked_as_newer() {
     let current = dir.path().join("CURRENT");
     fs::write(&current, "quorumkv state format 6\n1\n").expect("write");
     Model::at(0).check(&open(dir.path()));
-    assert_eq!(fs::read_to_string(&current).expect("read"), "quorumkv state format 7\n1\n");
+    assert!(fs::read_to_string(&current).expect("read").starts_with("quorumkv state format 7\n1\nchecksum "));
 }

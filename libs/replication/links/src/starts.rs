@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{is_damage, read_checked, write_checked};
 use serde::{Deserialize, Serialize};
 
 /// How often the number grows while the server runs.
@@ -27,7 +27,8 @@ pub const MAX_START_DELAY: Duration = Duration::from_secs(30);
 pub struct Starts {
     /// A number that grows with each start and stop of the server, and while it runs.
     pub count: u64,
-    /// Whether the last start was with an older copy of the server's directory, which had a lower number.
+    /// Whether the server takes part only in an election by all voters: its directory is an older copy, which had a
+    /// lower number, or [it needs the votes of such copies](copies_block_quorum).
     pub with_copy: bool,
 }
 
@@ -36,11 +37,21 @@ pub struct Starts {
 pub enum StartVerdict {
     /// The directory is the latest, and the start gets this number.
     Latest(u64),
-    /// The start gets this number. The server has already continued from an older copy, because all voters had one,
-    /// and there was no leader since.
+    /// The start gets this number. The cluster continues from older copies, and has had no leader since. So the
+    /// next one needs the promises of all voters.
     OnlyCopies(u64),
     /// The directory is an older copy, because the witness has this higher number.
     Older(u64),
+}
+
+/// Whether no quorum is left without older copies, given the [mark](Starts::with_copy) of each voter.
+///
+/// The other voters then take that mark too, after which none of them leads without the promises of all. The copies vote
+/// once all voters have it. So the best log on any disk becomes that of the cluster.
+pub fn copies_block_quorum(marks: impl IntoIterator<Item = bool>) -> bool {
+    let (voters, marked) =
+        marks.into_iter().fold((0, 0), |(all, marked), it| (all + 1, marked + usize::from(it)));
+    marked > 0 && voters - marked <= voters / 2
 }
 
 impl Starts {
@@ -90,11 +101,13 @@ pub struct StartsFile(pub PathBuf);
 impl StartsFile {
     const OLDER_COPY: &str = "older-copy";
 
-    /// The number. 0 if there was never one, or if the file cannot be read.
-    #[must_use]
-    pub fn read(&self) -> u64 {
-        let text = std::fs::read_to_string(&self.0).unwrap_or_default();
-        text.split_whitespace().next().and_then(|count| count.parse().ok()).unwrap_or_default()
+    /// The number. 0 if there was never one, or if the file is damaged, so that the directory counts as an older copy.
+    ///
+    /// # Errors
+    /// The file cannot be read, which says nothing about the directory's age.
+    pub fn read(&self) -> io::Result<u64> {
+        let text = self.text()?;
+        Ok(text.split_whitespace().next().and_then(|count| count.parse().ok()).unwrap_or_default())
     }
 
     /// Stores a number durably.
@@ -102,7 +115,7 @@ impl StartsFile {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, count: u64) -> io::Result<()> {
-        write_atomic(&self.0, format!("{count}\n").as_bytes())
+        write_checked(&self.0, format!("{count}\n").as_bytes())
     }
 
     /// Records that the directory is an older copy, until the next number is stored.
@@ -110,19 +123,42 @@ impl StartsFile {
     /// # Errors
     /// The file cannot be written.
     pub fn mark(&self) -> io::Result<()> {
-        write_atomic(&self.0, format!("{} {}\n", self.read(), Self::OLDER_COPY).as_bytes())
+        write_checked(&self.0, format!("{} {}\n", self.read()?, Self::OLDER_COPY).as_bytes())
     }
 
     /// Whether the directory is known to be an older copy.
     #[must_use]
     pub fn is_marked(&self) -> bool {
-        std::fs::read_to_string(&self.0).is_ok_and(|text| text.trim_end().ends_with(Self::OLDER_COPY))
+        self.text().is_ok_and(|text| text.trim_end().ends_with(Self::OLDER_COPY))
+    }
+
+    fn text(&self) -> io::Result<String> {
+        let path = self.0.display();
+        match read_checked(&self.0) {
+            Ok(content) => Ok(String::from_utf8_lossy(&content).into_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+            Err(error) if is_damage(&error) => {
+                tracing::warn!("{path} is damaged, so the data directory counts as an older copy: {error}");
+                Ok(String::new())
+            }
+            Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {path}: {error}"))),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copies_block_a_quorum_from_half_of_the_voters_on() {
+        for (voters, fewest) in [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
+            for copies in 0..=voters {
+                assert_eq!(copies_block_quorum((0..voters).map(|voter| voter < copies)), copies >= fewest);
+            }
+        }
+        assert!(!copies_block_quorum([]));
+    }
 
     #[test]
     fn starts_are_read_as_they_are_written() {

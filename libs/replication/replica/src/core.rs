@@ -59,7 +59,7 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) peer_protocols: BTreeMap<NodeId, u16>,
     /// When this node began to wait for links to all founders. The wait may outlast several candidacies.
     pub(crate) founders_awaited: Option<Timestamp>,
-    /// Whether all voters were restored from older copies, and nothing was committed since.
+    /// Whether voters were restored from older copies, and no leader has committed an entry since.
     pub(crate) restored_from_copies: bool,
     /// Whether the disk of this node is nearly full.
     pub(crate) disk_full: bool,
@@ -186,13 +186,16 @@ impl<M: Machine> Core<M> {
 
     /// Commits up to `index`: applies the entries and replies to their clients.
     pub(crate) fn commit(&mut self, index: LogIndex) {
+        // Only an entry of the new leader shows that a quorum has the best of the logs.
+        if self.restored_from_copies && self.log.id_at(index).is_some_and(|id| id.epoch == self.promise) {
+            self.restored_from_copies = false;
+        }
         if index <= self.committed {
             return;
         }
         assert!(index <= self.log.last(), "only what is in the log can be committed");
         let first = self.committed.next();
         self.committed = index;
-        self.restored_from_copies = false;
         if mutant!(DamagedApplies => true, else !self.integrity.is_damaged()) {
             self.apply_from(first);
         }

@@ -4,6 +4,7 @@
 //! systems, into which tests inject faults.
 
 mod descriptors;
+pub mod checksum;
 mod directory;
 mod file;
 mod locked;

@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use quorumkv_files::checksum;
+
 /// The maximum number of cached names. Beyond it, the least recently used one is evicted.
 pub(crate) const MAX_NAMES: usize = 1024;
 
@@ -20,7 +22,7 @@ const MAX_BYTES: u64 = 4 << 20;
 
 /// The names in a file, with their addresses. Malformed lines are skipped.
 pub(crate) fn load(path: &Path) -> Vec<(String, Vec<SocketAddr>)> {
-    let bytes = read(path).unwrap_or_default();
+    let bytes = checksum::read_with(|| read(path)).map(|checked| checked.content).unwrap_or_default();
     // An unterminated line may be truncated within an address.
     String::from_utf8_lossy(&bytes).split_inclusive('\n').filter_map(decode_line).take(MAX_NAMES).collect()
 }
@@ -47,13 +49,13 @@ pub(crate) fn encode<'a>(names: impl Iterator<Item = (&'a str, &'a [SocketAddr])
 /// Replaces the file atomically, unless it is unchanged. The directory is never created: it belongs to the
 /// server.
 pub(crate) fn save(path: &Path, text: &str) -> io::Result<()> {
-    if read(path).unwrap_or_default() == text.as_bytes() {
+    let (stored, found) = (checksum::add(text.as_bytes()), read(path).unwrap_or_default());
+    if found == stored || (found.is_empty() && text.is_empty()) {
         return Ok(());
     }
     let new = path.with_added_extension("new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    let saved =
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_data()).and_then(|()| fs::rename(&new, path));
+    let saved = file.write_all(&stored).and_then(|()| file.sync_data()).and_then(|()| fs::rename(&new, path));
     if saved.is_err() {
         // The write error is the one to report.
         let _ = fs::remove_file(&new);

@@ -161,7 +161,7 @@ async fn addresses_survive_a_restart_and_a_damaged_file_is_harmless() {
     reach(&resolver, port).await.expect_err("a line that is cut short is not used");
     server.set(HERE);
     reach(&resolver, port).await.unwrap();
-    let expected = b"kv.test 127.0.0.1:0\nother.test [fe80::1%2]:0\n";
+    let expected = quorumkv_files::checksum::add(b"kv.test 127.0.0.1:0\nother.test [fe80::1%2]:0\n");
     until(|| std::fs::read(&path).unwrap() == expected).await;
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 

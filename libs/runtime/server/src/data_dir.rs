@@ -10,6 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorumkv_files::await_descriptor;
+pub use quorumkv_files::checksum::is_damage;
+use quorumkv_files::checksum::{self, Condition};
 use quorumkv_files::{create_directory, sync_parent};
 use rustix::fs::Mode;
 use rustix::process::umask;
@@ -97,6 +99,15 @@ pub fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> 
     move |source| DataDirError::Io { action, path, source }
 }
 
+/// For `map_err` after [`read_checked`] of a file without which the server has no identity.
+pub fn read_error(path: &Path) -> impl FnOnce(io::Error) -> DataDirError + use<> {
+    let path = path.to_owned();
+    move |source| match is_damage(&source) {
+        true => DataDirError::Format { path, reason: source.to_string() },
+        false => DataDirError::Io { action: "read", path, source },
+    }
+}
+
 impl LockedDir {
     /// Locks the directory, and creates it if need be. Also returns what `parse` makes of the identity file, or
     /// `None` for a new directory, where the caller has to write that file.
@@ -113,7 +124,7 @@ impl LockedDir {
         let inspect = || {
             let names = Listing::of(path).map_err(io_error("list", path))?;
             if names.contains(layout.identity) {
-                return parse(&fs::read(&file).map_err(io_error("read", &file))?).map(Some).map_err(unusable);
+                return parse(&read_checked(&file).map_err(read_error(&file))?).map(Some).map_err(unusable);
             }
             let is_own = |name: &str| {
                 let is_unfinished = name.strip_suffix(".new") == Some(layout.identity);
@@ -151,13 +162,13 @@ impl LockedDir {
         &self.path
     }
 
-    /// Replaces a file in the directory with [`write_atomic`].
+    /// Replaces a file in the directory with [`write_checked`].
     ///
     /// # Errors
     /// [`DataDirError::Io`].
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
         let path = self.path.join(name);
-        write_atomic(&path, bytes).map_err(io_error("write", &path))
+        write_checked(&path, bytes).map_err(io_error("write", &path))
     }
 }
 
@@ -172,6 +183,36 @@ pub fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&new, path)?;
     await_descriptor(|| File::open(path.with_file_name(".")))?.sync_all()
+}
+
+/// Like [`write_atomic`], with a [checksum].
+///
+/// # Errors
+/// The system's error.
+pub fn write_checked(path: &Path, content: &[u8]) -> io::Result<()> {
+    write_atomic(path, &checksum::add(content))
+}
+
+/// The content of a file that [`write_checked`] or an earlier release has written. The file is not changed.
+///
+/// # Errors
+/// The file [is damaged](is_damage), or cannot be read.
+pub fn read_checked(path: &Path) -> io::Result<Vec<u8>> {
+    checksum::read(path).map(|checked| checked.content)
+}
+
+/// Writes a file again if it has no checksum, or a flipped bit. No other thread may write it meanwhile. A failure is
+/// left to the file's reader, or to the next start.
+pub fn renew_checksum(path: &Path) {
+    let Ok(checked) = checksum::read(path) else { return };
+    match checked.condition {
+        Condition::Intact => return,
+        Condition::Unprotected => {}
+        Condition::Corrected => tracing::warn!("{} is damaged: correcting a flipped bit", path.display()),
+    }
+    if let Err(error) = write_checked(path, &checked.content) {
+        tracing::warn!("cannot write {} with a checksum: {error}", path.display());
+    }
 }
 
 /// The names in a directory.

@@ -68,7 +68,7 @@ pub(super) async fn join(
     // Opening the storage reports a directory that cannot be read.
     registration.began_empty = rescue::has_entries(data_dir).is_ok_and(|has_entries| !has_entries);
     let registry = Registry {
-        host: LocalHost::new(data_dir.starts()),
+        host: LocalHost::new(data_dir.starts()).map_err(|error| StartError::Aborted(error.to_string()))?,
         size: cluster.size,
         me: registration,
         node: data_dir.node(),

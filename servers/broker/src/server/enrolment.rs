@@ -21,6 +21,9 @@ use crate::core::{Core, broker_number};
 /// A broker that has not heard from the leader for this long is not ready.
 pub(super) const LEADER_SILENCE: Duration = Duration::from_secs(2);
 
+/// A broker that has had no leader for this long looks for older copies among the voters.
+const STRANDED_AFTER: Duration = Duration::from_secs(3);
+
 /// How often a broker that cannot serve says why.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -36,6 +39,8 @@ pub struct Enrolment {
     /// After a rescue, with the size of the cluster: present until it may serve.
     formation: Option<(Formation, usize)>,
     started: Timestamp,
+    /// When it last had a leader, or started.
+    led: Timestamp,
     reminded: Timestamp,
 }
 
@@ -66,6 +71,7 @@ impl Enrolment {
             located: Default::default(),
             formation,
             started,
+            led: started,
             reminded: started,
         }
     }
@@ -77,7 +83,7 @@ impl Enrolment {
     }
 
     /// Whether a peer's event may reach the replica. A directory that may be an older copy takes part in no
-    /// election. If all directories are, the replica learns that first.
+    /// election. If no quorum is left without such copies, the replica learns that first.
     pub fn admits(&self, event: &PeerEvent<Change>, driver: &mut Driver<Core>, now: Timestamp) -> bool {
         if event.canvasser().is_none() {
             return true;
@@ -88,7 +94,9 @@ impl Enrolment {
         if mutant!(UnconfirmedBrokerVotes => false, else is_unconfirmed) || standing.objection().is_some() {
             return false;
         }
-        if mutant!(BrokerCopiesElectByQuorum => false, else standing == Standing::OnlyCopies) && !is_led {
+        let is_leaderless = !is_led || self.report.borrow().is_stranded;
+        if mutant!(BrokerCopiesElectByQuorum => false, else standing == Standing::OnlyCopies) && is_leaderless
+        {
             driver.handle(now, Input::OnlyCopies);
         }
         true
@@ -124,7 +132,11 @@ impl Enrolment {
             core.leads() || (status.leader.is_some() && now.since(status.leader_heard) <= LEADER_SILENCE);
         let voters = core.leads().then(|| members.voters.iter().map(|voter| voter.node).collect());
         let was_led = self.report.borrow().is_led;
-        self.report.send_replace(Report { is_led: was_led || is_led, voters });
+        if is_led {
+            self.led = now;
+        }
+        let is_stranded = now.since(self.led) >= STRANDED_AFTER;
+        self.report.send_replace(Report { is_led: was_led || is_led, is_stranded, voters });
         let addresses = brokers.values().filter_map(|it| Some((it.node()?, it.peers.clone()))).collect();
         let located = (addresses, status.leader);
         let has_changed = mutant!(MovedBrokersNotLocated => false, else self.located != located);

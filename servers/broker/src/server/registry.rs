@@ -35,6 +35,8 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// The pause between two refreshes.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
+const RESUMING: &str = "no quorum is left without older copies of data directories: once all voters run, the cluster continues from the newest data on any of them, and later records are lost";
+
 /// What a [`Registry`] needs of its broker's machine.
 pub trait Host {
     /// The start counter in the data directory; 0 if there is none.
@@ -223,6 +225,8 @@ pub struct Findings {
 pub struct Report {
     /// Whether it has had a leader since its start.
     pub(super) is_led: bool,
+    /// Whether it has been without a leader for some time.
+    pub(super) is_stranded: bool,
     /// The committed voters, if it leads.
     pub(super) voters: Option<Vec<NodeId>>,
 }
@@ -239,9 +243,15 @@ impl<H: Host> Registry<H> {
         }
         self.register(records).await?;
         let found = records.registered().await?;
-        let Report { is_led, voters } = self.report.borrow().clone();
+        let Report { is_led, is_stranded, voters } = self.report.borrow().clone();
         if *self.findings.brokers.borrow() != found {
             self.findings.brokers.send_replace(found.clone());
+        }
+        // Older copies do not register.
+        if let Some((record, _)) = record.as_ref().filter(|_| is_stranded)
+            && found.len() <= record.voters().len() / 2
+        {
+            self.admit_copies(records, record).await?;
         }
         let is_enough = found.len() >= self.size;
         let voters = mutant!(VotersNotPublished => None, else voters);
@@ -267,6 +277,9 @@ impl<H: Host> Registry<H> {
         if self.may_count() && self.counted.is_none_or(|at| self.host.now().since(at) >= COUNT_INTERVAL) {
             self.count(records, false).await?;
             self.counted = Some(self.host.now());
+            self.findings
+                .standing
+                .send_if_modified(|it| std::mem::replace(it, Standing::Current) != Standing::Current);
         }
         Ok(())
     }
@@ -327,9 +340,7 @@ impl<H: Host> Registry<H> {
                 records.store_starts(self.node, Starts { count, with_copy: true }).await?;
                 let standing = records.census(record).await?.standing_of_copy(self.node);
                 if standing == Standing::OnlyCopies {
-                    tracing::warn!(
-                        "all brokers have come back with older copies of their directories: the cluster continues with the latest of them, and later records are lost"
-                    );
+                    tracing::warn!("{RESUMING}");
                     self.store(records, Starts { count: count.saturating_add(1), with_copy: true }).await?;
                 }
                 Ok(standing)
@@ -337,11 +348,29 @@ impl<H: Host> Registry<H> {
         }
     }
 
+    /// Takes the mark of a copy if no quorum is left without older copies, after which they vote.
+    async fn admit_copies(
+        &mut self,
+        records: &Records<'_, impl Znodes>,
+        record: &MembersRecord,
+    ) -> Result<(), RegistryError> {
+        let census = records.census(record).await?;
+        if census.needs_copies(self.node) && !census.is_copy(self.node) {
+            tracing::warn!("{RESUMING}");
+            // The replica has to know before any copy does.
+            self.findings.standing.send_replace(Standing::OnlyCopies);
+            self.counted = None;
+            self.count(records, true).await?;
+        }
+        Ok(())
+    }
+
     /// Until there is a leader, the registry may have to show the others that this broker has a copy.
     fn may_count(&self) -> bool {
         mutant!(BrokerStartsNotCounted => return false);
-        matches!(*self.findings.standing.borrow(), Standing::Current | Standing::OnlyCopies)
-            && self.report.borrow().is_led
+        let (standing, report) = (*self.findings.standing.borrow(), self.report.borrow());
+        report.is_led
+            && (standing == Standing::Current || (standing == Standing::OnlyCopies && !report.is_stranded))
     }
 
     async fn count(&self, records: &Records<'_, impl Znodes>, with_copy: bool) -> Result<(), RegistryError> {

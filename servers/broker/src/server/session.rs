@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorumkv_links::starts::{MAX_STOP_DELAY, StartsFile};
@@ -27,23 +28,27 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct LocalHost {
     starts: StartsFile,
+    /// The number in that file.
+    count: AtomicU64,
     origin: Instant,
 }
 
 impl LocalHost {
-    pub(super) fn new(starts: StartsFile) -> Self {
-        Self { starts, origin: Instant::now() }
+    pub(super) fn new(starts: StartsFile) -> io::Result<Self> {
+        Ok(Self { count: starts.read()?.into(), starts, origin: Instant::now() })
     }
 }
 
 impl Host for LocalHost {
     fn starts(&self) -> u64 {
-        self.starts.read()
+        self.count.load(Ordering::Relaxed)
     }
 
     async fn write_starts(&self, count: u64) -> io::Result<()> {
         let file = self.starts.clone();
-        spawn_blocking(move || file.write(count)).await?
+        spawn_blocking(move || file.write(count)).await??;
+        self.count.store(count, Ordering::Relaxed);
+        Ok(())
     }
 
     fn now(&self) -> Timestamp {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorumkv_links::starts::Starts;
+use quorumkv_links::starts::{Starts, copies_block_quorum};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::NodeId;
 
@@ -23,7 +23,7 @@ pub enum Standing {
     Unknown,
     /// The directory is the latest.
     Current,
-    /// It is an older copy, as are those of all voters.
+    /// No quorum is left without older copies, so the next leader needs the promises of all voters.
     OnlyCopies,
     /// It is an older copy, and too few of the others run to restore it.
     OlderCopy,
@@ -75,7 +75,7 @@ impl Standing {
         match self {
             Self::Unknown | Self::Current | Self::OnlyCopies => None,
             Self::OlderCopy | Self::Replaceable => Some(
-                "this data directory is an older copy, which lacks the votes since: the broker joins as a new one when it is started while a majority of the others runs. If none is left, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR",
+                "this data directory is an older copy, which lacks the votes since: the broker joins as a new one when it is started while a majority of the others runs. If they are too few for that, the cluster continues from the newest data when all voters run. If one is gone for good, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR",
             ),
             Self::Superseded => Some(
                 "this data directory belongs to another cluster than the one in ZooKeeper, which was rescued or formed anew. To join that, start with an empty --data-dir. If ZooKeeper was rolled back, delete the znode brokers/members. To return to this data otherwise, stop all brokers, and start this one with --rescue OLD_DIR --data-dir NEW_DIR",
@@ -135,7 +135,13 @@ impl Census {
         }
     }
 
-    fn is_copy(&self, node: NodeId) -> bool {
+    /// Whether this voter has no quorum without older copies.
+    pub(super) fn needs_copies(&self, node: NodeId) -> bool {
+        self.voters.contains(&node)
+            && copies_block_quorum(self.voters.iter().map(|&voter| self.is_copy(voter)))
+    }
+
+    pub(super) fn is_copy(&self, node: NodeId) -> bool {
         self.starts.get(&node).is_some_and(|starts| starts.with_copy)
     }
 }
@@ -186,5 +192,7 @@ mod tests {
         assert_eq!(standing(&[(1, 2), (3, 1)], &[2]), Standing::OlderCopy);
         assert_eq!(standing(&[(1, 1), (3, 1)], &[2]), Standing::Replaceable);
         assert_eq!(standing(&[], &[1, 2, 3]), Standing::OnlyCopies);
+        assert!(census(&[(3, 1)], &[1, 2]).needs_copies(node(3, 1)));
+        assert!(!census(&[(3, 1)], &[2]).needs_copies(node(3, 1)));
     }
 }

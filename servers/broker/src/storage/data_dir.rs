@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use quorumkv_links::starts::StartsFile;
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::membership::{Configuration, Member};
-use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir, io_error};
+use quorumkv_server::data_dir::{DataDirError, Layout, LockedDir, io_error, renew_checksum, write_atomic};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -142,6 +142,9 @@ impl DataDir {
                 identity
             }
         };
+        for name in [LAYOUT.identity, STARTS] {
+            renew_checksum(&path.join(name));
+        }
         Ok(Self { directory, identity })
     }
 
@@ -228,7 +231,8 @@ impl DataDir {
     }
 
     pub(crate) fn mark_rescued(&self) -> Result<(), OpenError> {
-        Ok(self.directory.write(RESCUED, b"")?)
+        let path = self.path().join(RESCUED);
+        Ok(write_atomic(&path, b"").map_err(io_error("write", &path))?)
     }
 
     /// The file with the start counter.

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crc32c::Crc32cWriter;
-use quorumkv_server::data_dir::{io_error, write_atomic};
+use quorumkv_server::data_dir::{io_error, read_checked, write_checked};
 use serde::{Deserialize, Serialize};
 
 use super::error::{ImportError, Problem, in_file};
@@ -46,7 +46,7 @@ impl Inventory {
 
     pub(super) fn read(directory: &Path) -> Result<Option<Self>, ImportError> {
         let path = directory.join(NAME);
-        match fs::read(&path) {
+        match read_checked(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => serde_json::from_slice(&read.map_err(in_file(&path))?)
                 .map_err(|error| Problem::Damaged(error.to_string()).at(&path)),
@@ -56,7 +56,7 @@ impl Inventory {
     pub(super) fn write(&self, directory: &Path) -> Result<(), OpenError> {
         let (path, text) =
             (directory.join(NAME), serde_json::to_vec_pretty(self).expect("its keys are text"));
-        Ok(write_atomic(&path, &text).map_err(io_error("write", &path))?)
+        Ok(write_checked(&path, &text).map_err(io_error("write", &path))?)
     }
 }
 

@@ -6,8 +6,8 @@ use quorumkv_driver::Driver;
 use quorumkv_links::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
 use quorumkv_links::{AddressBook, Dialer, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_replica::PersistId;
 use quorumkv_server::listener::SocketBudget;
+use quorumkv_replica::{Input, PersistId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,7 @@ use crate::core::ensemble::{
 };
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
-use crate::storage::{Directory, Identity, OpenError, Opened, Storage};
+use crate::storage::{Directory, Identity, OpenError, Opened, Storage, renew_checksums};
 
 /// The parts of a server that has joined.
 pub(super) struct JoinedServer {
@@ -93,7 +93,10 @@ pub(super) async fn join(
     {
         warn_of_differences(ensemble_config, &state.members);
     }
-    let driver = Driver::new(peers.me, &recovered, state.members.clone());
+    let mut driver = Driver::new(peers.me, &recovered, state.members.clone());
+    if local.situation().provenance.awaits_all_voters {
+        driver.handle(Timestamp::ZERO, Input::OnlyCopies);
+    }
     let host = ReplicaHost::new(driver, cluster, peers, closing.clone());
     local.update(|situation| situation.runs(&state, recovered.last, host.replica().configuration(), false));
     Ok(Some(JoinedServer { storage, host, local, state, durable }))
@@ -106,7 +109,8 @@ async fn open_directory(config: &Config, dialer: &Dialer) -> Result<(Directory, 
     let is_standalone = config.ensemble.as_ref().is_none_or(|list| list.servers.0.len() == 1);
     let open = move || -> Result<_, OpenError> {
         let directory = Directory::open(&dir, options, server, is_standalone)?;
-        Ok((directory, Provenance::read(&dir)?, LedgerFile::new(&dir).read()))
+        renew_checksums(&dir);
+        Ok((directory, Provenance::read(&dir)?, LedgerFile::new(&dir).read()?))
     };
     let (directory, provenance, ledger) = blocking(open).await??;
     if let Some(list) = config.ensemble.as_ref().filter(|_| !is_standalone) {

@@ -257,6 +257,7 @@ impl Owner {
         self.sources.expire();
         self.remember_list();
         self.remember_formation();
+        self.remember_resumption();
         self.locate_members();
         self.reconcile_members();
         self.warn_of_no_leader();

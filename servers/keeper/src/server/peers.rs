@@ -132,7 +132,7 @@ impl PeerHandler for PeerPort {
                 let Answer { introduction, status } = self.local.answer();
                 frames::send(&mut writer, &introduction).await?;
                 frames::send(&mut writer, &status).await?;
-                frames::send(&mut writer, &status.ledger).await?;
+                frames::send(&mut writer, &(status.ledger, status.is_marked)).await?;
                 // A mere probe closes the connection here.
                 if let Ok(Ok(ledger)) = timeout(HELLO_TIMEOUT, frames::receive(&mut reader)).await {
                     self.local.witness(ledger).await;
@@ -154,7 +154,7 @@ pub(super) async fn tell(dialer: &Dialer, address: &str, ledger: &Ledger) -> Res
     frames::send(&mut writer, ledger).await?;
     frames::receive::<Introduction>(&mut reader).await?;
     frames::receive::<ServerStatus>(&mut reader).await?;
-    frames::receive::<Option<Ledger>>(&mut reader).await?;
+    frames::receive::<(Option<Ledger>, bool)>(&mut reader).await?;
     reader.begin().await
 }
 
@@ -164,10 +164,10 @@ pub(super) async fn probe(dialer: &Dialer, address: &str) -> Result<Answer, Conn
     let receive = async {
         let introduction = frames::receive(&mut reader).await?;
         let mut status: ServerStatus = frames::receive(&mut reader).await?;
-        status.ledger = match frames::receive(&mut reader).await {
+        (status.ledger, status.is_marked) = match frames::receive(&mut reader).await {
             // A server of 0.3.0 closes the connection here, without ending TLS first.
-            Err(ConnectionError::Closed | ConnectionError::Io(_)) => None,
-            ledger => ledger?,
+            Err(ConnectionError::Closed | ConnectionError::Io(_)) => (None, false),
+            received => received?,
         };
         Ok(Answer { introduction, status })
     };

@@ -1,6 +1,7 @@
 //! Keeps the [start counters](quorumkv_links::starts) of an ensemble, whose servers are each other's witnesses.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -8,13 +9,13 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use quorumkv_links::Dialer;
 use quorumkv_links::starts::{COUNT_INTERVAL, MAX_STOP_DELAY};
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{DataDirError, io_error, is_damage, read_checked, write_checked};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::bootstrap::INTERVAL;
 use super::peers::{self, LocalServer};
-use crate::core::ensemble::{Ledger, Situation};
+use crate::core::ensemble::{Ledger, Situation, Survey};
 
 /// The file with the counters. Its lock orders the writes, and says whether this run has been counted.
 #[derive(Clone, Debug)]
@@ -26,8 +27,19 @@ impl LedgerFile {
     }
 
     /// A file that is missing or damaged has no counters, so its directory may count as an older copy. Blocks.
-    pub(super) fn read(&self) -> Ledger {
-        std::fs::read(&self.0).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    pub(super) fn read(&self) -> Result<Ledger, DataDirError> {
+        match read_checked(&self.0) {
+            Ok(text) => Ok(serde_json::from_slice(&text).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Ledger::default()),
+            Err(error) if is_damage(&error) => {
+                tracing::warn!(
+                    "{} is damaged, so the data directory counts as an older copy: {error}",
+                    self.0.display()
+                );
+                Ok(Ledger::default())
+            }
+            Err(error) => Err(io_error("read", &self.0)(error)),
+        }
     }
 }
 
@@ -50,6 +62,11 @@ impl LocalServer {
             join_all(witnesses.iter().map(|at| timeout(MAX_STOP_DELAY, peers::tell(dialer, at, &ledger))))
                 .await;
         }
+    }
+
+    /// Raises this server's counter to the highest that another has of it, so that its copy is not exposed again.
+    pub(super) async fn catch_up(&self, survey: Survey) {
+        self.change_ledger(move |situation, _| Some(situation.caught_up(&survey))).await;
     }
 
     /// Counts while the server runs.
@@ -77,7 +94,7 @@ impl LocalServer {
             let mut is_counted = is_counted.lock();
             let situation = local.situation();
             let ledger = change(&situation, &mut is_counted).filter(|ledger| *ledger != situation.ledger)?;
-            let written = write_atomic(path, &serde_json::to_vec(&ledger).expect("numbers are JSON"));
+            let written = write_checked(path, &serde_json::to_vec(&ledger).expect("numbers are JSON"));
             written.inspect_err(|error| tracing::debug!("cannot write {}: {error}", path.display())).ok()?;
             local.update(|situation| situation.ledger = ledger.clone());
             Some(ledger)

@@ -73,7 +73,15 @@ pub(super) async fn settle(
                 local.count(dialer, witnesses, is_confirmed).await;
                 return Ok(Some(storage));
             }
-            Verdict::Store(provenance) => store(config, local, provenance).await?,
+            Verdict::Store(provenance) => {
+                if provenance.awaits_all_voters && !provenance.is_older_copy {
+                    tracing::warn!(
+                        "no quorum is left without older copies of data directories: the ensemble continues from the newest data on any voter, and what was written after it is lost"
+                    );
+                    local.catch_up(survey).await;
+                }
+                store(config, local, provenance).await?;
+            }
             Verdict::Wait(obstacle) => {
                 report(obstacle, &mut reported);
                 sleep(INTERVAL).await;

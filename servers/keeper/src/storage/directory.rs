@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 pub use quorumkv_server::data_dir::DataDirError as DirectoryError;
 pub(super) use quorumkv_server::data_dir::io_error;
-use quorumkv_server::data_dir::{Layout, LockedDir, move_others};
+use quorumkv_server::data_dir::{Layout, LockedDir, move_others, renew_checksum};
 
 use super::disk::Faults;
 use super::snapshot;
@@ -113,6 +113,14 @@ impl DataDirectory {
             }
         }
         Ok(())
+    }
+}
+
+/// Gives the files of an earlier release their checksums, and corrects flipped bits. `format` needs none, since only two
+/// contents are valid, and they differ in two bits.
+pub(crate) fn renew_checksums(directory: &Path) {
+    for name in ["node.json", "provenance.json", "starts.json", "rescued", "imported.json"] {
+        renew_checksum(&directory.join(name));
     }
 }
 

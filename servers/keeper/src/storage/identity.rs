@@ -1,11 +1,12 @@
 //! `node.json`: generates, reads and writes the identity of this server.
 
-use std::fs;
 use std::io::Write;
 use std::path::Path;
 
+use quorumkv_files::checksum;
 use quorumkv_protocol::{ClusterId, NodeId};
 use quorumkv_replica::TargetMembers;
+use quorumkv_server::data_dir::{read_checked, read_error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -55,10 +56,10 @@ impl DataDirectory {
 
 /// Reads a file, if it exists.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DirectoryError> {
-    let text = match fs::read(path) {
+    let text = match read_checked(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error("read", path)(error)),
+        Err(error) => return Err(read_error(path)(error)),
     };
     let damaged = |error: serde_json::Error| DirectoryError::Format {
         path: path.to_owned(),
@@ -72,7 +73,7 @@ pub(super) fn write_json(path: &Path, value: &impl Serialize, faults: &Faults) -
     let (new, text) =
         (path.with_added_extension("new"), serde_json::to_string_pretty(value).expect("it is text"));
     let written = faults.create(&new).and_then(|mut file| {
-        writeln!(file, "{text}")?;
+        file.write_all(&checksum::add(format!("{text}\n").as_bytes()))?;
         faults.sync(&file, &new)?;
         faults.rename(&new, path)
     });

@@ -44,6 +44,7 @@ use quorumkv_wal as wal;
 use thiserror::Error;
 
 pub use self::directory::DirectoryError;
+pub(crate) use self::directory::renew_checksums;
 use self::directory::{DataDirectory, SINGLE};
 pub use self::disk::Faults;
 pub use self::force_new_ensemble::{Seed, open_rescued_epoch};

@@ -1,12 +1,13 @@
 //! The peer URLs that the list of members has for this member. As in etcd, the `--initial-…` flags count only
 //! until there is such a list.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use kvd_etcd_files::Member;
+use quorumkv_files::checksum::{self, Condition};
 use quorumkv_files::create_directory;
-use quorumkv_server::data_dir::write_atomic;
+use quorumkv_server::data_dir::{read_checked, write_checked};
 
 use crate::config::Config;
 use crate::url::{Url, texts};
@@ -39,10 +40,9 @@ pub(crate) fn adopt(config: &mut Config, own: u64, members: &[Member]) {
     }
 }
 
-/// The recorded URLs; none if there is no record.
+/// The recorded URLs; none if there is no usable record. The list of members then renews it.
 pub(super) fn recall(dir: &Path) -> Vec<Url> {
-    fs::read_to_string(dir.join(FILE))
-        .unwrap_or_default()
+    String::from_utf8_lossy(&read_checked(&dir.join(FILE)).unwrap_or_default())
         .lines()
         .filter_map(|url| url.parse().ok())
         .collect()
@@ -58,9 +58,11 @@ pub(super) fn secured(mut urls: Vec<Url>, has_only_tls: bool) -> Vec<Url> {
 
 fn write(dir: &Path, text: &str) -> io::Result<()> {
     let path = dir.join(FILE);
-    if fs::read_to_string(&path).is_ok_and(|recorded| recorded == text) {
+    if checksum::read(&path)
+        .is_ok_and(|it| it.condition == Condition::Intact && it.content == text.as_bytes())
+    {
         return Ok(());
     }
     create_directory(&dir.join("member"))?;
-    write_atomic(&path, text.as_bytes())
+    write_checked(&path, text.as_bytes())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kvd_data_dir::Membership;
 use kvd_election::{Config, Coordinator, ElectionEvent, EnrolPolicy};
+use quorumkv_links::starts::StartsFile;
 use quorumkv_zookeeper::Access;
 use tokio::sync::mpsc;
 
@@ -17,9 +18,6 @@ use crate::shell::conversion::Outcome;
 use crate::shell::error::RunError;
 use crate::shell::succession::Succession;
 use crate::shell::{bootstrap, founding};
-
-/// The mesh's directory. Older builds refuse unknown files in the data directory, but not in the log's folder.
-const DIRECTORY_FILE: &str = "peers.json";
 
 impl Start {
     pub(super) fn start_coordinator(&self) -> (Coordinator, mpsc::Receiver<ElectionEvent>) {
@@ -59,7 +57,7 @@ impl Start {
             tracing::info!("{AWAITS_FOUNDERS}");
         }
         self.succession = Succession::open(&self.config, directory.cluster).await?;
-        mesh.enter(directory, peers, self.data_dir.log().join(DIRECTORY_FILE));
+        mesh.enter(directory, peers, self.data_dir.peers());
         if let Some(succession) = self.succession.clone() {
             self.until_closing(succession.follow(
                 Arc::clone(&self.node),
@@ -106,8 +104,9 @@ impl Start {
         let console_url = self.console.as_ref().map(|console| console.url().to_owned());
         mesh.register(Registration { address: self.node.address.clone(), profile, console_url });
         let (outdated, stopping) = (self.outdated_signal.clone(), self.node.stopping.clone());
+        let stored = StartsFile(self.data_dir.starts()).read().ok();
         self.until_closing(async move {
-            mesh.outdated().await;
+            mesh.outdated(stored).await;
             tracing::error!("a peer shows that the data directory is an older copy: restarting");
             outdated.cancel();
             stopping.cancel();

@@ -26,7 +26,7 @@ pub(super) enum End {
 pub(super) enum Staleness {
     /// It did not.
     None,
-    /// ZooKeeper shows that it is an older copy.
+    /// ZooKeeper shows that it is an older copy, or that it needs the votes of some.
     Older,
     /// It is an older copy, and others lead that can restore this node. The text is for display.
     Outdated(String),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumkv_links::starts::{StartVerdict, Starts};
+use quorumkv_links::starts::{StartVerdict, Starts, copies_block_quorum};
 use quorumkv_protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +43,45 @@ impl Situation {
             ledger.0.insert(node, count.max(self.ledger.of(node)));
         }
         ledger
+    }
+
+    /// The ledger with the highest counter that any server has of this one.
+    pub(crate) fn caught_up(&self, survey: &Survey) -> Ledger {
+        let (me, mut ledger) = (self.identity.node, self.ledger.clone());
+        let known = survey.answers.values().filter_map(|it| it.status.ledger.as_ref()).map(|it| it.of(me));
+        ledger.0.insert(me, known.fold(self.ledger.of(me), u64::max));
+        ledger
+    }
+
+    /// Whether it takes part only in an election by all voters.
+    pub(super) const fn is_marked(&self) -> bool {
+        let Provenance { is_older_copy, awaits_all_voters, is_removed, is_rescued, .. } = self.provenance;
+        (is_older_copy || awaits_all_voters) && !is_removed && !is_rescued
+    }
+
+    /// Applies [`copies_block_quorum`], if all voters answer and none has a leader.
+    pub(super) fn resume_from_copies(&self, survey: &Survey) -> Option<Verdict> {
+        let (me, Provenance { is_older_copy, is_removed, is_rescued, .. }) =
+            (self.identity.node, &self.provenance);
+        if *is_removed || *is_rescued || self.has_leader || !self.members.is_voter(me) {
+            return None;
+        }
+        let mark = |node| {
+            let is_voter = |it: &&Answer| it.introduction.node == node && it.ensemble() == self.ensemble();
+            let Some(Answer { status, .. }) = survey.answers.values().find(is_voter) else {
+                return (node == me).then(|| self.is_marked());
+            };
+            (status.phase != StartPhase::Loading && !status.has_leader).then_some(status.is_marked)
+        };
+        let marks: Vec<bool> =
+            self.members.voters.iter().map(|voter| mark(voter.node)).collect::<Option<_>>()?;
+        let is_due = match is_older_copy {
+            true => marks.iter().all(|&is_marked| is_marked),
+            false => !self.is_marked() && copies_block_quorum(marks),
+        };
+        let resumed =
+            || Provenance { is_older_copy: false, awaits_all_voters: true, ..self.provenance.clone() };
+        is_due.then(|| Verdict::Store(resumed()))
     }
 
     /// Whether a quorum has shown its ledgers, so that this start may be counted.

@@ -51,6 +51,8 @@ pub struct Provenance {
     pub is_removed: bool,
     /// Whether another server has shown that this directory is an older copy.
     pub(crate) is_older_copy: bool,
+    /// Whether no quorum was left without older copies, so that the next leader needs the promises of all voters.
+    pub(crate) awaits_all_voters: bool,
     /// Whether a rescue has copied this data. That mark is a file of its own, which an operator can delete.
     #[serde(skip)]
     pub is_rescued: bool,

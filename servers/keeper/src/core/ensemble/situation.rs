@@ -98,6 +98,7 @@ impl Situation {
                 || self.provenance.is_rescued
                 || self.provenance.is_older_copy,
             ledger: Some(self.ledger.clone()),
+            is_marked: self.is_marked(),
             rival: self.provenance.rival.as_ref().map(|(ensemble, _)| *ensemble),
         };
         Answer { introduction: introduce(slot, &servers, &self.identity, applied), status }

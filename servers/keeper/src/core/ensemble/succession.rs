@@ -61,7 +61,7 @@ impl Situation {
         if self.provenance.is_candidate {
             return Some(self.compare_seeds(survey));
         }
-        if let Some(verdict) = self.compare_ledgers(survey) {
+        if let Some(verdict) = self.compare_ledgers(survey).or_else(|| self.resume_from_copies(survey)) {
             return Some(verdict);
         }
         if self.is_empty() {
@@ -162,7 +162,7 @@ impl Situation {
         })
     }
 
-    /// Removed or rescued data never votes again, nor does an older copy. It may be the last copy until a leader is seen.
+    /// Removed or rescued data never votes again, nor does an older copy while a voter is absent. It may be the last copy until a leader is seen.
     fn stay_retired(&self, survey: &Survey) -> Option<Verdict> {
         let Provenance { is_removed, is_rescued, is_older_copy, .. } = self.provenance;
         if mutant!(RetiredServerServes => true, else !is_removed && !is_rescued && !is_older_copy) {

@@ -29,13 +29,16 @@ pub struct ServerStatus {
     pub(super) has_leader: bool,
     pub(super) is_sole_voter: bool,
     pub(crate) is_candidate: bool,
-    /// Whether the server was removed or rescued, or is an older copy, and so never votes again.
+    /// Whether the server was removed or rescued, or is an older copy, and so does not vote.
     pub(super) is_retired: bool,
     /// The ensemble that it refuses to give way to.
     pub(super) rival: Option<ClusterId>,
     /// Its start counters, which follow as a message of their own. A server of 0.3.0 sends none.
     #[serde(skip)]
     pub(crate) ledger: Option<Ledger>,
+    /// Whether it takes part only in an election by all voters, as an older copy does. It is sent with the counters.
+    #[serde(skip)]
+    pub(crate) is_marked: bool,
 }
 
 /// The answer to a probe.

@@ -61,7 +61,7 @@ pub enum Obstacle {
     Retired,
     /// Another server has seen a later start of this one.
     #[error(
-        "refusing to vote: this data directory is an older copy, which lacks the votes since. The server joins as a new one as soon as a majority of the others runs. If none is left, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"
+        "refusing to vote: this data directory is an older copy, which lacks the votes since. The server joins as a new one as soon as the others have a leader. If they are too few for that, the ensemble continues from the newest data when all voters run. If one is gone for good, stop all, and start the one with the newest data with --rescue OLD_DIR --data-dir NEW_DIR"
     )]
     OlderCopy,
 }

@@ -122,6 +122,18 @@ impl Owner {
         }
     }
 
+    /// Stores that an ensemble which has continued from older copies has had a leader.
+    pub(super) fn remember_resumption(&self) {
+        let situation = self.local.situation();
+        if situation.provenance.awaits_all_voters
+            && situation.has_leader()
+            && self.keeper.state().applied.epoch >= self.host.replica().status().promise
+            && let Err(error) = self.store(Provenance { awaits_all_voters: false, ..situation.provenance })
+        {
+            tracing::warn!("after its next start, this server may lead only with the votes of all: {error}");
+        }
+    }
+
     /// Blocks, but only after a change of the members. A failed write is not repeated.
     fn store(&self, provenance: Provenance) -> Result<(), DirectoryError> {
         let written = self.storage.persist_provenance(&provenance);

@@ -140,3 +140,27 @@ fn a_server_that_has_given_up_its_data_founds_no_empty_ensemble() {
     assert!(may_found(Provenance::default()));
     assert!(!may_found(server(2, THREE, THREE, 1, 5).0.rejoining()));
 }
+
+#[test]
+fn older_copies_vote_only_when_all_voters_answer_and_none_would_lead_without_all() {
+    let mut servers = [1, 2, 3].map(|slot| server(slot, THREE, THREE, 1, 1));
+    for (copy, _) in &mut servers[..2] {
+        copy.provenance.is_older_copy = true;
+    }
+    let mut step = |own: usize, others: &[usize]| {
+        let answers = others.iter().flat_map(|&other| seeing(&servers[other].0).answers).collect();
+        let (situation, holdings) = &mut servers[own];
+        let survey = Survey { answers, ..Survey::default() };
+        if let Verdict::Store(provenance) = situation.decide(&survey, holdings) {
+            situation.provenance = provenance;
+        }
+        (situation.decide(&survey, holdings), situation.provenance.awaits_all_voters)
+    };
+    let waits = (Verdict::Wait(Obstacle::OlderCopy), false);
+    assert_eq!(step(0, &[1, 2]), waits, "the third could win with this vote alone");
+    assert_eq!(step(2, &[0]), (Verdict::Serve, false));
+    assert_eq!(step(2, &[0, 1]), (Verdict::Serve, true));
+    assert_eq!(step(0, &[2]), waits, "a voter is absent");
+    assert_eq!(step(0, &[1, 2]), (Verdict::Serve, true));
+    assert_eq!(step(1, &[0, 2]), (Verdict::Serve, true));
+}
