@@ -121,19 +121,12 @@ pub enum RecoverError {
         /// The kind of damage.
         what: String,
     },
-    /// Keys of the best state are lost, and the user has not accepted that.
+    /// A part of the best state is lost, and the user has not accepted that.
     #[error(
-        "the state in {path} is damaged, and no log or other directory has {keys} of its keys and {ranges} ranges of keys: nothing was \
-         made; give `kvd recover` the directories of more members, or accept the loss with its --force"
+        "the state in {0} is damaged, and a part of it is in no log or other directory: nothing was made; give `kvd recover` \
+         the directories of more members, or accept the loss that it lists with its --force"
     )]
-    Incomplete {
-        /// The data directory.
-        path: PathBuf,
-        /// The number of lost keys.
-        keys: usize,
-        /// The number of ranges in which further keys may be lost.
-        ranges: usize,
-    },
+    Incomplete(PathBuf),
     /// Blocks of a damaged state fail that could be read a moment before.
     #[error(
         "the state in {path} reads differently each time ({source}): copy the directories to a sound disk"
@@ -232,7 +225,7 @@ impl RecoverError {
             | Self::NoCluster(_)
             | Self::NoVoter(_)
             | Self::Damaged { .. }
-            | Self::Incomplete { .. }
+            | Self::Incomplete(_)
             | Self::Quorum { .. } => 4,
             Self::DataDir(_)
             | Self::State { .. }
@@ -265,7 +258,13 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     check_together(&survivors)?;
     // Among equal logs, prefers the one with an undamaged state.
     let worth = |survivor: &&Survivor| {
-        (survivor.last, survivor.is_trusted, !survivor.has_bad_blocks, survivor.state_doubt.is_none())
+        (
+            survivor.last,
+            survivor.is_trusted,
+            !survivor.is_meta_lost,
+            !survivor.has_bad_blocks,
+            survivor.state_doubt.is_none(),
+        )
     };
     let best = survivors.iter().max_by_key(worth).expect("clap demands one directory");
     let bump = flags.bump.unwrap_or_else(|| bump::default(best.written, SystemTime::now()));

@@ -110,6 +110,12 @@ impl<'a> Report<'a> {
         if let Some(salvage) = self.salvage {
             let _ =
                 writeln!(text, "repaired: {} keys, from the log or from other directories", salvage.found());
+            if salvage.is_meta_lost {
+                text.push_str(
+                    "lost metadata: leases, users, the requirement to log in and the history setting may be missing or \
+                     outdated; check them before clients connect\n",
+                );
+            }
             for key in salvage.keys.keys() {
                 let _ = writeln!(text, "lost key: \"{}\"", key.escape_ascii());
             }
@@ -160,7 +166,7 @@ impl<'a> Report<'a> {
         };
         if self.loses_nothing() {
             let but =
-                if self.salvage.is_none_or(Salvage::is_complete) { "" } else { ", except the keys below" };
+                if self.salvage.is_none_or(Salvage::is_complete) { "" } else { ", except as listed below" };
             format!("nothing that was acknowledged{but}: that took {quorum} of {voters} nodes, and {missing}")
         } else {
             format!(
@@ -206,6 +212,7 @@ impl<'a> Report<'a> {
             "committed_to": best.state.version().to_string(),
             "may_be_lost_after": lost_after,
             "repaired_keys": self.salvage.map_or(0, Salvage::found),
+            "lost_metadata": best.is_meta_lost,
             "lost_keys": keys.collect::<Value>(),
             "lost_ranges": ranges.collect::<Value>(),
             "users": users,

@@ -34,6 +34,8 @@ pub(crate) struct Salvage {
     pub(crate) keys: BTreeMap<Bytes, Option<WriteId>>,
     /// The ranges in which further keys may be lost, disjoint and in order.
     pub(crate) ranges: Vec<KeyRange>,
+    /// Whether members, settings, leases or users may be missing or outdated.
+    pub(crate) is_meta_lost: bool,
 }
 
 impl Salvage {
@@ -45,14 +47,16 @@ impl Salvage {
 
     /// Fails if anything is lost.
     pub(crate) fn check_complete(&self, best: &Survivor) -> Result<(), RecoverError> {
-        let (path, keys, ranges) = (best.path.clone(), self.keys.len(), self.ranges.len());
-        if self.is_complete() { Ok(()) } else { Err(RecoverError::Incomplete { path, keys, ranges }) }
+        if self.is_complete() { Ok(()) } else { Err(RecoverError::Incomplete(best.path.clone())) }
     }
 
     fn plan(best: &Survivor, survivors: &[Survivor]) -> Result<Self, ReadError> {
-        let remains = Remains::of(&best.state);
-        let own = remains.keys();
-        let mut salvage = Self { ranges: union(own.holes().cloned().collect()), ..Self::default() };
+        let own = best.remains.keys();
+        let mut salvage = Self {
+            ranges: union(own.holes().cloned().collect()),
+            is_meta_lost: best.is_meta_lost,
+            ..Self::default()
+        };
         for row in own.read(&(Bytes::new(), None)) {
             match row? {
                 (_, Remnant::Whole(_)) => {}
@@ -61,11 +65,12 @@ impl Salvage {
             }
         }
         let logged_after = salvage.take_from_log(best, &own);
-        let others = survivors.iter().filter(|other| !std::ptr::eq(*other, best) && other.is_trusted);
-        let others: Vec<_> = others.map(|other| (other, Remains::of(&other.state))).collect();
-        let others: Vec<_> = others.iter().map(|(other, remains)| (other, remains.keys())).collect();
-        for (other, theirs) in &others {
-            if (logged_after..=best.last.index).contains(&other.applied.index) {
+        let others = survivors.iter().filter(|other| other.is_trusted);
+        let others = others.flat_map(|other| other.spare.iter().chain([&other.remains]));
+        let others = others.filter(|remains| !std::ptr::eq(*remains, &raw const best.remains));
+        let others: Vec<_> = others.map(|remains| (remains.applied(), remains.keys())).collect();
+        for (applied, theirs) in &others {
+            if (logged_after..=best.last.index).contains(&applied.index) {
                 salvage.take_ranges(best, &own, theirs)?;
             }
         }
@@ -82,7 +87,7 @@ impl Salvage {
 
     /// Whether nothing is lost.
     pub(crate) fn is_complete(&self) -> bool {
-        self.keys.is_empty() && self.ranges.is_empty()
+        self.keys.is_empty() && self.ranges.is_empty() && !self.is_meta_lost
     }
 
     /// The number of keys that were found elsewhere.
@@ -92,9 +97,9 @@ impl Salvage {
 
     /// Makes `state` that of `best`, without what is lost, and without the history, which a new cluster compacts.
     pub(crate) fn copy(&self, best: &Survivor, state: &State) -> Result<(), Box<dyn std::error::Error>> {
-        let (remains, mut staging) = (Remains::of(&best.state), Staging::begin(state, best.applied)?);
-        remains.copy_meta(&mut staging)?;
-        let (own, all, mut batch, mut bytes) = (remains.keys(), (Bytes::new(), None), Vec::new(), 0);
+        let mut staging = Staging::begin(state, best.applied)?;
+        Remains::of(&best.state).copy_meta(&mut staging)?;
+        let (own, all, mut batch, mut bytes) = (best.remains.keys(), (Bytes::new(), None), Vec::new(), 0);
         for row in own.read(&all) {
             match row? {
                 (key, _) if self.found.contains_key(&key) || self.keys.contains_key(&key) => {}

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use kvd_data_dir::DataDir;
 use kvd_old_formats::{ConversionError, convert_and_open, needs_conversion};
-use kvd_state::{Options, State};
+use kvd_state::{OpenStateError, Options, Remains, Staging, State};
 use quorumkv_links::log::{entry_id, epoch, read_entries};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::membership::Configuration;
@@ -42,6 +42,12 @@ pub(crate) struct Survivor {
     pub(crate) is_older_copy: bool,
     /// The damage of the state, if there is any.
     pub(crate) state_doubt: Option<String>,
+    /// The keys that belong to the state.
+    pub(crate) remains: Remains,
+    /// The node's own keys, if the state is a substitute with others.
+    pub(crate) spare: Option<Remains>,
+    /// Whether members, settings, leases or users of the state may be missing or outdated.
+    pub(crate) is_meta_lost: bool,
     /// Whether a part of the state cannot be read.
     pub(crate) has_bad_blocks: bool,
     /// Whether the readable part of the state is right. A mark of damage that no bad block explains may mean that
@@ -57,8 +63,8 @@ pub(crate) struct Survivor {
     first: Configuration,
     /// The lock that keeps a daemon from using the directory.
     _held: DataDir,
-    /// The place of an empty state that stands in for its own.
-    _empty: Option<tempfile::TempDir>,
+    /// The place of a state that stands in for its own.
+    _substitute: Option<tempfile::TempDir>,
     /// The copy that was opened instead of the directory. It is the last field, so it is removed last.
     _copy: Option<WorkingCopy>,
 }
@@ -73,32 +79,56 @@ impl Survivor {
         })
     }
 
-    /// Opens directories. The log of one whose state cannot be opened is used with the state of another, or with an
-    /// empty one if it has all entries.
+    /// Opens directories. A state that cannot be opened gets a [substitute](Self::substitute).
     pub(crate) fn open_all(paths: &[PathBuf], scratch: &Path) -> Result<Vec<Self>, RecoverError> {
         let opened: Vec<_> = paths.iter().map(|path| Self::open(path, scratch)).collect();
         let mut others: Vec<_> = opened.iter().flatten().filter(|it| it.is_trusted).collect();
         others.sort_by_key(|other| Reverse((other.state_doubt.is_none(), other.applied)));
         let states: Vec<_> = others.iter().map(|other| other.state.clone()).collect();
-        let substitute = |path: &Path, source: &ConversionError| {
-            let open = |state: &State| {
-                let survivor = Self::open_with(path, scratch, |_| Ok(state.clone())).ok()?;
-                let state_doubt = Some(format!("{source}; it is rebuilt from the log"));
-                survivor.log.is_some().then_some(Self { state_doubt, ..survivor })
-            };
-            states.iter().find_map(&open).or_else(|| {
-                let place = tempfile::tempdir_in(scratch).ok()?;
-                let survivor = open(&State::open(place.path(), Options::default()).ok()?)?;
-                Some(Self { _empty: Some(place), ..survivor })
-            })
-        };
         let complete = |opened| match opened {
-            Err(RecoverError::State { path, source }) if source.is_damage() => {
-                substitute(&path, &source).ok_or(RecoverError::State { path, source })
+            Err(RecoverError::State { path, source }) if is_unreadable(&source) => {
+                let state_doubt = Some(source.to_string());
+                let survivor = Self::substitute(&path, scratch, &states).map(|it| Self { state_doubt, ..it });
+                survivor.ok_or(RecoverError::State { path, source })
             }
             opened => opened,
         };
         opened.into_iter().map(complete).collect()
+    }
+
+    /// Opens a directory with one of `others` that its log continues, else with an empty state if its log has all
+    /// entries, else with what is left of its own.
+    fn substitute(path: &Path, scratch: &Path, others: &[State]) -> Option<Self> {
+        let open = |state: &State| {
+            let mut own = None;
+            let survivor = Self::open_with(path, scratch, |dir| {
+                own = Remains::open(dir).ok();
+                Ok(state.clone())
+            });
+            survivor.ok().map(|survivor| Self { spare: own, ..survivor })
+        };
+        let place = tempfile::tempdir_in(scratch).ok()?;
+        let empty = State::open(place.path(), Options::default()).ok()?;
+        let mut continued = others.iter().chain([&empty]).filter_map(open).filter(|it| it.log.is_some());
+        if let Some(survivor) = continued.next() {
+            return Some(Self { _substitute: Some(place), ..survivor });
+        }
+        let (mut own, mut is_whole) = (None, false);
+        let survivor = Self::open_with(path, scratch, |dir| {
+            let remains = own.insert(Remains::open(dir).map_err(RecoverError::make)?);
+            let mut staging = Staging::begin(&empty, remains.applied()).map_err(RecoverError::make)?;
+            is_whole = remains.salvage_meta(&mut staging).map_err(RecoverError::make)?;
+            staging.install_loaded().map_err(RecoverError::make)?;
+            Ok(empty.clone())
+        });
+        let (survivor, remains) = (survivor.ok()?, own?);
+        Some(Self {
+            remains,
+            has_bad_blocks: true,
+            is_meta_lost: !is_whole,
+            _substitute: Some(place),
+            ..survivor
+        })
     }
 
     /// Opens a directory. One that cannot be written is copied into `scratch`. So is one of an earlier release, which
@@ -136,6 +166,9 @@ impl Survivor {
             path: path.to_owned(),
             node: identity.node,
             cluster: membership.cluster,
+            remains: Remains::of(&state),
+            spare: None,
+            is_meta_lost: false,
             state,
             applied,
             last: applied,
@@ -150,7 +183,7 @@ impl Survivor {
             unapplied: Vec::new(),
             first: membership.configuration,
             _held: data_dir,
-            _empty: None,
+            _substitute: None,
             _copy: copy,
         };
         survivor.read_log()?;
@@ -240,6 +273,12 @@ impl Survivor {
         }
         table
     }
+}
+
+/// Whether the state is damaged, or the disk does not return it.
+fn is_unreadable(error: &ConversionError) -> bool {
+    let is_of_tables = matches!(error, ConversionError::State(OpenStateError::Database(_)));
+    error.is_damage() || (is_of_tables && !error.is_out_of_space())
 }
 
 fn last_written(log: &Path, identity: &Path) -> SystemTime {

@@ -1,17 +1,27 @@
 //! Reads what is left of a damaged state, for an offline recovery.
 
-use bytes::Bytes;
-use kvd_storage_engine::{self as tables, Direction, Interval, Snapshot};
-use quorumkv_protocol::WriteId;
+use std::path::Path;
+use std::sync::Arc;
 
-use crate::error::{ReadError, RestoreError};
-use crate::format::{DATA, DataRow, META, StoredValue};
+use bytes::Bytes;
+use kvd_storage_engine::{self as tables, Database, Direction, Interval, OsFileSystem, Snapshot};
+use quorumkv_protocol::{EntryId, WriteId};
+
+use crate::error::{OpenStateError, ReadError, RestoreError};
+use crate::format::{self, DATA, DataRow, META, Malformed, OLDEST_NATIVE_VERSION, StoredValue};
 use crate::snapshot::StoredRow;
-use crate::{Record, Staging, State};
+use crate::state_dir::StateDir;
+use crate::{Options, Record, Staging, State};
+
+/// The keys of the results of requests, in `meta`.
+const RESULTS: (&[u8], &[u8]) = (b"r", b"s");
 
 /// The database of a state to which nothing was applied since it was opened.
-#[derive(Debug)]
-pub struct Remains(Snapshot);
+#[derive(Clone, Debug)]
+pub struct Remains {
+    snapshot: Snapshot,
+    applied: EntryId,
+}
 
 /// The keys of [`Remains`].
 #[derive(Debug)]
@@ -32,13 +42,59 @@ impl Remains {
     /// Takes the database as it is now.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        Self(state.store().database().snapshot())
+        Self { snapshot: state.store().database().snapshot(), applied: state.applied() }
+    }
+
+    /// Opens the database of a state that cannot be opened itself. Nothing else may use it meanwhile.
+    ///
+    /// # Errors
+    /// Even the list of its tables is lost.
+    pub fn open(dir: &Path) -> Result<Self, OpenStateError> {
+        let state_dir = StateDir::open(Arc::new(OsFileSystem), dir)?;
+        let Some((OLDEST_NATIVE_VERSION.., number)) = state_dir.current()? else {
+            return Err(Malformed("the database").into());
+        };
+        let directory = state_dir.database(number);
+        let snapshot =
+            Database::open(directory.files(), directory.path(), Options::default().of_tables())?.snapshot();
+        Ok(Self { applied: format::split_note(snapshot.note())?.0, snapshot })
+    }
+
+    /// The last applied entry.
+    #[must_use]
+    pub const fn applied(&self) -> EntryId {
+        self.applied
+    }
+
+    /// Stores the newest readable members, settings, leases and users, but no results of requests. Returns whether none
+    /// of them can be missing or outdated.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn salvage_meta(&self, staging: &mut Staging) -> Result<bool, RestoreError> {
+        let (meta, all) = (tables::Salvage::new(&self.snapshot, META), (Bytes::new(), None));
+        let is_whole = meta.holes().all(|(from, to)| **from >= *RESULTS.0 && **to <= *RESULTS.1);
+        // A state without any row would count as new.
+        let horizon = Bytes::from_static(&[0; 8]);
+        let mut rows =
+            vec![StoredRow::decode(META, Bytes::from_static(format::HORIZON), horizon, self.applied)?];
+        for row in meta.rows(&all) {
+            let (key, value, _) = row?;
+            // Without the version, the state takes its index, which is never lower.
+            let is_dropped = key.starts_with(RESULTS.0)
+                || [format::HORIZON, format::DELETIONS].contains(&&key[..])
+                || (!is_whole && key == format::COUNTER);
+            if !is_dropped {
+                rows.push(StoredRow::decode(META, key, value, self.applied)?);
+            }
+        }
+        staging.store_rows(rows).map(|()| is_whole)
     }
 
     /// Finds the lost blocks among the rows of the keys.
     #[must_use]
     pub fn keys(&self) -> RemainingKeys<'_> {
-        RemainingKeys(tables::Salvage::new(&self.0, DATA))
+        RemainingKeys(tables::Salvage::new(&self.snapshot, DATA))
     }
 
     /// Copies the members, settings, leases, users and results of requests, which a state reads when it is opened.
@@ -47,7 +103,7 @@ impl Remains {
     /// See [`RestoreError`].
     pub fn copy_meta(&self, staging: &mut Staging) -> Result<(), RestoreError> {
         let (mut scan, mut rows) =
-            (self.0.scan(META, (Bytes::new(), None), Direction::Ascending), Vec::new());
+            (self.snapshot.scan(META, (Bytes::new(), None), Direction::Ascending), Vec::new());
         while let Some((key, value)) = scan.next_row()? {
             let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             rows.push(StoredRow::decode(META, key, value, staging.identity())?);
@@ -71,8 +127,8 @@ impl RemainingKeys<'_> {
     /// The keys of an interval, in order. An error means that a block has become unreadable meanwhile.
     pub fn read(&self, interval: &Interval) -> impl Iterator<Item = Result<(Bytes, Remnant), ReadError>> {
         self.0.rows(interval).map(|row| {
-            let (key, row) = row?;
-            let Some(Ok(DataRow { id, meta, value })) = row.map(|row| DataRow::decode(&row)) else {
+            let (key, row, is_newest) = row?;
+            let Some(Ok(DataRow { id, meta, value })) = is_newest.then(|| DataRow::decode(&row)) else {
                 return Ok((key, Remnant::Doubtful));
             };
             let value = match value {

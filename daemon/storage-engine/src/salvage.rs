@@ -81,8 +81,8 @@ impl<'a> Salvage<'a> {
         self.may_be_lost_in(0, key)
     }
 
-    /// The keys of an interval in order, each with its row; `None` if a lost block may have a newer one.
-    pub fn rows(&self, interval: &Interval) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+    /// The keys of an interval in order, each with its newest readable row, and whether no lost block can have a newer one.
+    pub fn rows(&self, interval: &Interval) -> impl Iterator<Item = Result<(Bytes, Bytes, bool)>> {
         let mut runs: Vec<Peekable<Rows>> =
             self.runs.iter().map(|run| self.rows_of(run, interval.clone()).peekable()).collect();
         std::iter::from_fn(move || {
@@ -102,7 +102,7 @@ impl<'a> Salvage<'a> {
                 }
                 if let Some(value) = value {
                     let is_newest = !self.may_be_lost_in(newest + 1, &key);
-                    return Some(Ok((key, is_newest.then_some(value))));
+                    return Some(Ok((key, value, is_newest)));
                 }
             }
         })

@@ -65,7 +65,7 @@ impl MembersRecord {
         Some((self.cluster()?, Configuration::first(self.members.iter().filter_map(member).collect())))
     }
 
-    fn voters(&self) -> Vec<NodeId> {
+    pub(super) fn voters(&self) -> Vec<NodeId> {
         let first = self.members.iter().map(|it| &it.node).filter(|_| self.voters.is_empty());
         self.voters.iter().chain(first).filter_map(|node| parse_hex(node)).map(NodeId::new).collect()
     }
