@@ -41,7 +41,12 @@ pub enum VerifyError {
 pub(crate) fn verify_after(shared: &Shared, after: u64) -> Result<Option<u64>, VerifyError> {
     let Some(written) = shared.read().written_after(after) else { return Ok(None) };
     let sequence = written.segment.sequence;
-    let bad = match first_bad(shared, &written) {
+    // One bad read proves nothing.
+    let found = match first_bad(shared, &written) {
+        Ok(None) => Ok(None),
+        Ok(Some(_)) | Err(_) => first_bad(shared, &written),
+    };
+    let bad = match found {
         // The medium cannot return what was written to it.
         Err(error) if is_medium_error(&error.source) => Some(written.segment.start),
         found => found?,

@@ -158,7 +158,12 @@ pub(super) fn write(
 pub(super) fn read(directory: &Path, version: u64) -> Result<State, SnapshotError> {
     let path = path(directory, version);
     let length = fs::metadata(&path).map_err(io_error("read", &path))?.len();
-    decode(&path, version, length, || File::open(&path))
+    let read = || decode(&path, version, length, || File::open(&path));
+    match read() {
+        // One bad read proves nothing, and a damaged snapshot is set aside for good.
+        Err(SnapshotError::Damaged { .. }) => read(),
+        result => result,
+    }
 }
 
 /// Reads a snapshot of this length. `open` is called twice.
