@@ -87,6 +87,20 @@ pub enum PeerMessage<P> {
         /// The last entry of its log: the voter with the best log campaigns first.
         last: EntryId,
     },
+    /// A member of kvd asks for rows that it cannot read in its own state, which no leader can replace. It also makes
+    /// the receiver keep, for some seconds, its state as of this entry and as of the next [`Compare`]. Since
+    /// [`ROW_REPAIR`](crate::hello::ROW_REPAIR).
+    Rows {
+        /// The last entry of the state: one that a [`Compare`] has named.
+        at: EntryId,
+        /// Where the rows begin. `None` asks for no rows, and needs no reply.
+        cursor: Option<Bytes>,
+    },
+    /// Answers [`PeerMessage::Rows`].
+    RowsReply {
+        /// The rows up to the first that the sender cannot read; `None` if it has none.
+        chunk: Option<SnapshotChunk>,
+    },
 }
 
 impl<P> PeerMessage<P> {
@@ -99,12 +113,14 @@ impl<P> PeerMessage<P> {
             | Self::ReadSample(_)
             | Self::Heartbeat(_)
             | Self::Doubt { .. }
-            | Self::Leaderless { .. } => false,
+            | Self::Leaderless { .. }
+            | Self::Rows { .. } => false,
             Self::VoteReply(_)
             | Self::PropagateReply(_)
             | Self::ReadSampleReply(_)
             | Self::HeartbeatReply(_)
-            | Self::NotMember { .. } => true,
+            | Self::NotMember { .. }
+            | Self::RowsReply { .. } => true,
         }
     }
 }

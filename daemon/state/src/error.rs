@@ -76,7 +76,7 @@ impl OpenStateError {
         }
     }
 
-    /// Whether the data is damaged, or a part of it lost. A failed write or sync is no loss, and may
+    /// Whether the data is damaged, or a part of it lost. A failed read, write or sync is no loss, and may
     /// happen to all nodes at once.
     #[must_use]
     pub fn is_damage(&self) -> bool {
@@ -97,7 +97,7 @@ impl From<ApplyError> for OpenStateError {
     }
 }
 
-/// The storage failed while it was written. No more entries can be applied to this state.
+/// The storage failed while it was written. The [cause](Self::cause) tells whether that can be retried.
 #[derive(Debug, Error)]
 pub enum ApplyError {
     /// The database failed.
@@ -134,9 +134,22 @@ pub enum ReadError {
     /// The latest entries are only in memory, because the disk has no space for them.
     #[error("the disk has no space for the buffered entries")]
     NoSpace,
+    /// One of the above has hit a key.
+    #[error("key \"{}\": {error}", .key.escape_ascii())]
+    Key {
+        /// The key.
+        key: Vec<u8>,
+        /// The reason.
+        error: Box<Self>,
+    },
 }
 
 impl ReadError {
+    #[cold]
+    pub(crate) fn of_key(self, key: &[u8]) -> Self {
+        Self::Key { key: key.to_vec(), error: Box::new(self) }
+    }
+
     /// Classifies the error by its meaning for the state.
     #[must_use]
     pub fn cause(&self) -> Cause {
@@ -144,6 +157,7 @@ impl ReadError {
             Self::Database(error) => Cause::of(error),
             Self::Content(_) => Cause::Damage,
             Self::Move(error) => error.cause(),
+            Self::Key { error, .. } => error.cause(),
             Self::NoSpace => Cause::NoSpace,
         }
     }
@@ -161,11 +175,13 @@ impl ReadError {
     }
 }
 
-/// The meaning of a failed write for the state.
+/// The meaning of a failure for the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
     /// The state is damaged.
     Damage,
+    /// A read has failed. Nothing has changed, and it can be retried.
+    Unreadable,
     /// The disk has no space. Nothing is lost.
     NoSpace,
     /// The disk has failed. It is unknown which of the last writes it has, so the process must exit.
@@ -176,6 +192,7 @@ impl Cause {
     pub(crate) fn of(error: &tables::Error) -> Self {
         match error {
             tables::Error::Damaged { .. } => Self::Damage,
+            tables::Error::Unreadable { .. } => Self::Unreadable,
             tables::Error::Io { source, .. } if quorumkv_wal::is_out_of_space(source) => Self::NoSpace,
             tables::Error::Io { .. } | tables::Error::WouldBlock => Self::Disk,
         }

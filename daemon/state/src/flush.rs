@@ -6,12 +6,22 @@ use std::sync::atomic::Ordering;
 
 use quorumkv_protocol::{EntryId, LogIndex};
 
-use crate::Shared;
 use crate::error::ApplyError;
 use crate::store::Store;
+use crate::{Shared, State};
 
 /// The space for partly filled blocks of files, and for lists of garbage.
 const SLACK_BYTES: u64 = 512 << 10;
+
+impl State {
+    /// Like [`move_upto`](Self::move_upto), without any maintenance.
+    ///
+    /// # Errors
+    /// The entries stay in memory. See [`ApplyError::cause`].
+    pub fn flush_upto(&self, upto: LogIndex) -> Result<(), ApplyError> {
+        self.shared.move_upto(upto).map(drop)
+    }
+}
 
 impl Shared {
     /// Moves the entries up to an index into the database. Returns `false` if there is no space for them.

@@ -16,7 +16,7 @@
 //!     attached       lease, user's key
 //!     meta           configuration, settings, version, leases, users, results of requests
 //! <dir>/reserve*     space and inodes that are released on a full disk
-//! <dir>/state-<n>.damaged   exists if damage was found in the database, which must then be replaced
+//! <dir>/state-<n>.damaged   exists if damage was found in the database; not empty if it differs from other replicas
 //! ```
 //!
 //! A snapshot from another node is stored in a new database. A change of `CURRENT` makes it the state, so it
@@ -76,6 +76,7 @@ pub use error::{
     ApplyError, Cause, ChunkError, InstallError, OpenStateError, PersistError, ReadError, RestoreError,
 };
 pub use lookup::{CachedBytes, Pin};
+pub use maintenance::{FailedRead, Faults};
 pub use options::{FILE_BYTES, Options, max_open_tables};
 pub use position::Position;
 pub use recent::Fill;
@@ -379,7 +380,8 @@ impl State {
         if !self.shared.move_upto(index).map_err(ReadError::Move)? {
             return Ok(None);
         }
-        Ok(Some(View::open(self.store())?).filter(|view| view.applied().index == index))
+        let view = View::open(self.store()).unwrap_or_else(|_| View::open_without_reads(self.store()));
+        Ok(Some(view).filter(|view| view.applied().index == index))
     }
 
     /// Makes the applied entries durable. Returns the last entry that is certainly durable: the last one that

@@ -2,7 +2,25 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::{DiskStatus, Scrub, Scrubbed, Shared, State};
+use crate::{Cause, DiskStatus, ReadError, Scrub, Scrubbed, Shared, State};
+
+/// What reads have found out about the tables of a state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Faults {
+    /// The read of a table has failed, and [no check](State::verify_unreadable) has read it since.
+    pub is_unreadable: bool,
+    /// There is damage behind valid checksums, so reads may return wrong results without an error.
+    pub is_inconsistent: bool,
+}
+
+/// A read whose caller could not pass the reason on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FailedRead {
+    /// Its meaning for the state.
+    pub cause: Cause,
+    /// The error, for display.
+    pub what: String,
+}
 
 impl State {
     /// Refills the reserve, and probes for a quota.
@@ -52,6 +70,64 @@ impl State {
     /// The disk cannot be written.
     pub fn mark_damaged(&self, database: u64) -> std::io::Result<()> {
         self.shared.state_dir.mark_damaged(database)
+    }
+
+    /// Records durably that the state in this database differs from that of other replicas. That is damage which no
+    /// check of its files can refute.
+    ///
+    /// # Errors
+    /// The disk cannot be written.
+    pub fn mark_differing(&self, database: u64) -> std::io::Result<()> {
+        self.shared.state_dir.mark_differing(database)
+    }
+
+    /// Removes the record that the state in this database is damaged.
+    ///
+    /// # Errors
+    /// The disk cannot be written.
+    pub fn unmark(&self, database: u64) -> std::io::Result<()> {
+        self.shared.state_dir.unmark(database)
+    }
+
+    /// Whether this state was recorded as [differing](Self::mark_differing).
+    ///
+    /// # Errors
+    /// The record cannot be read.
+    pub fn is_marked_differing(&self) -> std::io::Result<bool> {
+        self.shared.state_dir.is_marked_differing(self.database())
+    }
+
+    /// What reads have found out about the tables. This does not read the disk.
+    #[must_use]
+    pub fn faults(&self) -> Faults {
+        let store = self.store();
+        let snapshot = store.database().snapshot();
+        Faults { is_unreadable: snapshot.has_unreadable(), is_inconsistent: snapshot.is_inconsistent() }
+    }
+
+    /// Keeps an error for [`last_failed_read`](Self::last_failed_read). Returns whether it differs from the last one.
+    #[must_use]
+    pub fn note_failed_read(&self, error: &ReadError) -> bool {
+        let failed = FailedRead { cause: error.cause(), what: error.to_string() };
+        self.store().failed_read.lock().replace(failed.clone()) != Some(failed)
+    }
+
+    /// The last error that was noted for the current database.
+    #[must_use]
+    pub fn last_failed_read(&self) -> Option<FailedRead> {
+        self.store().failed_read.lock().clone()
+    }
+
+    /// From now on, a flush replaces a damaged row of the current database without knowing it. The history then has a
+    /// hole, at which reads fail. Until then, such a flush fails.
+    pub fn tolerate_damage(&self) {
+        self.store().tolerates_damage.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the current database [tolerates damage](Self::tolerate_damage).
+    #[must_use]
+    pub fn tolerates_damage(&self) -> bool {
+        self.store().tolerates_damage.load(Ordering::Relaxed)
     }
 
     /// Whether this state was recorded as damaged.

@@ -1,10 +1,12 @@
 //! Restores the state from another node. The snapshot is stored beside the state, and then replaces it.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::access::Row;
+use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 
 use crate::error::{ApplyError, InstallError, RestoreError};
@@ -12,7 +14,7 @@ use crate::format::{self, Malformed, MetaRow};
 use crate::load::Loader;
 use crate::snapshot::{self, StoredRow, Table};
 use crate::store::Store;
-use crate::{Record, Shared, State};
+use crate::{Fill, Record, Shared, State};
 
 /// A snapshot that is being received. If this is dropped before it is installed, nothing remains.
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub struct Staging {
     identity: EntryId,
     /// The cursor of the next chunk; `None` after the last one.
     next: Option<Bytes>,
+    /// Whether it is another copy of the state, whose users and roles stay as they are.
+    is_copy: bool,
 }
 
 /// The result of writing a chunk.
@@ -58,7 +62,13 @@ impl Staging {
         directory.remove_on_drop(true);
         let store =
             Store::create(directory, shared.options).map_err(|error| shared.restore_error(error.into()))?;
-        Ok(Self { loader: Loader::new(store, identity), shared, identity, next: Some(Bytes::new()) })
+        Ok(Self {
+            loader: Loader::new(store, identity),
+            shared,
+            identity,
+            next: Some(Bytes::new()),
+            is_copy: false,
+        })
     }
 
     /// The last entry that the snapshot covers.
@@ -134,6 +144,36 @@ impl Staging {
         Self { next: None, ..self }.install()
     }
 
+    /// Applies the entries that follow a complete snapshot, which then has the identity of the last one.
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    ///
+    /// # Panics
+    /// Chunks are missing, or as for [`State::apply`].
+    pub fn apply<E: Borrow<Entry>>(&mut self, entries: &[E]) -> Result<(), RestoreError> {
+        assert!(self.next.is_none(), "entries follow the last chunk");
+        let store = self.loader.store();
+        let fill = store.gather(entries);
+        self.identity = store.applied();
+        if fill >= Fill::High {
+            store.move_upto(self.identity.index).map_err(|error| self.shared.restore_error(error))?;
+        }
+        Ok(())
+    }
+
+    /// Makes the [applied](Self::apply) entries durable. From now on, this may replace only a state that has applied
+    /// exactly the same entries.
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn seal_as_copy(&mut self) -> Result<(), RestoreError> {
+        self.is_copy = true;
+        let store = self.loader.store();
+        let sealed = store.move_upto(self.identity.index).and_then(|()| Ok(store.database().checkpoint()?));
+        sealed.map_err(|error| self.shared.restore_error(error))
+    }
+
     /// Makes the snapshot the state, durably. All handles to the state see it from then on. Open views
     /// continue with the old state, which is removed after the last of them.
     ///
@@ -153,7 +193,7 @@ impl Staging {
 
     /// Calls `after` at each point where a crash would leave something different.
     pub(crate) fn install_in_steps(self, mut after: impl FnMut(Step)) -> Result<(), InstallError> {
-        let Self { shared, loader, identity, next } = self;
+        let Self { shared, loader, identity, next, is_copy } = self;
         let store = Arc::new(loader.into_store());
         if next.is_some() {
             return Err(InstallError::Incomplete);
@@ -172,11 +212,15 @@ impl Staging {
         store.directory().remove_on_drop(false);
         shared.state_dir.switch_current().map_err(InstallError::Switch)?;
         after(Step::Switched);
-        shared.adopt_settings_and_users(&store);
+        if !is_copy {
+            shared.adopt_settings_and_users(&store);
+        }
         let mut current = shared.store.write();
         let old = std::mem::replace(&mut *current, store);
         drop(current);
         old.directory().remove_on_drop(true);
+        // The next start removes it otherwise.
+        let _ = shared.state_dir.unmark(old.directory().number());
         drop(old);
         after(Step::Removed);
         drop(writer);

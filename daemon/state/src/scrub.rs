@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kvd_storage_engine::Error;
 
 use crate::store::Store;
-use crate::{Shared, State};
+use crate::{ReadError, Shared, State};
 
 /// Cycles through the tables of a state.
 #[derive(Debug)]
@@ -28,6 +28,17 @@ pub enum Scrubbed {
     Intact,
     /// A table is damaged. The text is for display.
     Damaged(String),
+}
+
+impl State {
+    /// Checks the tables again that [could not be read](crate::Faults::is_unreadable).
+    ///
+    /// # Errors
+    /// One still cannot be read, or is damaged.
+    pub fn verify_unreadable(&self) -> Result<(), ReadError> {
+        let store = self.store();
+        Ok(store.database().snapshot().verify_unreadable()?)
+    }
 }
 
 impl Scrub {
@@ -54,7 +65,7 @@ impl Scrub {
         }
         self.verify(&store, max_bytes).or_else(|error| match error {
             Error::Damaged { .. } => Ok(Scrubbed::Damaged(error.to_string())),
-            Error::Io { .. } | Error::WouldBlock => Err(io::Error::other(error)),
+            Error::Unreadable { .. } | Error::Io { .. } | Error::WouldBlock => Err(io::Error::other(error)),
         })
     }
 

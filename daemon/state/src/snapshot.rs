@@ -13,7 +13,8 @@
 //! them at its own pace. The other keyspaces are derived from these.
 //!
 //! The last applied entry is not among the rows: it is the snapshot's identity. A cursor is the keyspace and
-//! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins.
+//! the key of the last row before it, so cursors grow from chunk to chunk; the empty one begins. A keyspace alone is
+//! the cursor before its first row.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kvd_storage_engine::{Access, Direction, Keyspace, Scan, successor};
@@ -22,7 +23,9 @@ use quorumkv_protocol::{EntryId, Version};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{ChunkError, ReadError};
-use crate::format::{self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, META, Malformed, MetaRow, PAST};
+use crate::format::{
+    self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, LOST, META, Malformed, MetaRow, PAST,
+};
 use crate::store::is_key;
 use crate::{Record, State, View};
 
@@ -63,19 +66,36 @@ impl SnapshotSource {
     /// See [`ChunkError`].
     pub fn chunk(&self, cursor: &[u8], max_bytes: usize) -> Result<SnapshotChunk, ChunkError> {
         let mut data = BytesMut::new();
-        let next = self.view.walk(cursor, max_bytes, |part| data.put_slice(part))?;
-        let data = data.freeze();
-        let cursor = Bytes::copy_from_slice(cursor);
-        Ok(SnapshotChunk {
-            position: SnapshotPosition { snapshot: self.identity(), cursor },
-            next,
-            checksum: crc32c::crc32c(&data),
-            data,
-        })
+        let next = self.view.walk(&mut Walk::new(cursor, max_bytes, |part: &[u8]| data.put_slice(part)))?;
+        Ok(self.view.chunk_of(cursor, data.freeze(), next))
     }
 }
 
 impl View {
+    /// Like [`SnapshotSource::chunk`], but it ends before the first row that cannot be read. The view of another
+    /// replica after the same entry can continue from there.
+    ///
+    /// # Errors
+    /// It cannot get beyond the cursor.
+    pub fn readable_chunk(&self, cursor: &[u8], max_bytes: usize) -> Result<SnapshotChunk, ChunkError> {
+        let mut data = BytesMut::new();
+        let mut walk = Walk::new(cursor, max_bytes, |part: &[u8]| data.put_slice(part));
+        let next = match self.walk(&mut walk) {
+            // The other replica may be unable to read the end of the keyspace that this one has passed.
+            Err(_) if walk.keyspace > walk.last.first().copied().unwrap_or(0) => {
+                Some(vec![walk.keyspace].into())
+            }
+            Err(_) if walk.length > 0 => Some(walk.last.clone().into()),
+            next => next?,
+        };
+        Ok(self.chunk_of(cursor, data.freeze(), next))
+    }
+
+    fn chunk_of(&self, cursor: &[u8], data: Bytes, next: Option<Bytes>) -> SnapshotChunk {
+        let position = SnapshotPosition { snapshot: self.applied(), cursor: Bytes::copy_from_slice(cursor) };
+        SnapshotChunk { position, next, checksum: crc32c::crc32c(&data), data }
+    }
+
     /// Whether other replicas have the same rows at this index. The first configuration is in no entry, so a
     /// node that joined later and replays the log lacks it until the first change of members replaces it.
     ///
@@ -92,32 +112,29 @@ impl View {
     /// See [`ChunkError`].
     pub fn digest(&self, cursor: &[u8], max_bytes: usize) -> Result<(Digest, Option<Bytes>), ChunkError> {
         let mut hash = Xxh3::new();
-        let next = self.walk(cursor, max_bytes, |part| hash.update(part))?;
+        let next = self.walk(&mut Walk::new(cursor, max_bytes, |part: &[u8]| hash.update(part)))?;
         Ok((Digest(hash.digest128()), next))
     }
 
-    /// Calls `add` with the parts of each row after `cursor`. Ends before the rows exceed
-    /// `max_bytes`, but after one row at least. Returns the cursor to continue from; `None` if there are no
-    /// more rows.
-    fn walk(
-        &self,
-        cursor: &[u8],
-        max_bytes: usize,
-        add: impl FnMut(&[u8]),
-    ) -> Result<Option<Bytes>, ChunkError> {
+    /// Adds rows to a chunk until they would exceed its size, but one row at least. Returns the cursor to continue
+    /// from; `None` if there are no more rows.
+    fn walk(&self, walk: &mut Walk<impl FnMut(&[u8])>) -> Result<Option<Bytes>, ChunkError> {
         if self.has_recent() {
             return Err(ReadError::NoSpace.into());
         }
-        let mut walk = Walk { length: 0, last: cursor.to_vec(), max_bytes, add };
+        let cursor = walk.last.clone();
         let (first, after) = match cursor.split_first() {
-            None => (0, cursor),
+            None => (0, &[][..]),
+            Some((&keyspace, key @ [])) if (META.0..=CHANGES.0).contains(&usize::from(keyspace)) => {
+                (keyspace, key)
+            }
             Some((&keyspace, key)) if is_key_of(Keyspace(keyspace.into()), key) => (keyspace, key),
             Some(_) => return Err(ChunkError::Cursor),
         };
         let last = if self.history_start().is_some() { CHANGES } else { META };
         for tag in (first..).take_while(|&tag| usize::from(tag) <= last.0) {
             if !walk.fill(self, tag, if tag == first { after } else { &[] })? {
-                return Ok(Some(walk.last.into()));
+                return Ok(Some(std::mem::take(&mut walk.last).into()));
             }
         }
         Ok(None)
@@ -148,18 +165,29 @@ struct Walk<F> {
     length: usize,
     /// The cursor of its last row.
     last: Vec<u8>,
+    /// The keyspace that is being read.
+    keyspace: u8,
     max_bytes: usize,
+    /// Gets the parts of each row, and nothing of a row that cannot be read.
     add: F,
 }
 
 impl<F: FnMut(&[u8])> Walk<F> {
+    fn new(cursor: &[u8], max_bytes: usize, add: F) -> Self {
+        Self { length: 0, last: cursor.to_vec(), keyspace: 0, max_bytes, add }
+    }
+
     /// Adds the rows of a keyspace after `key` to the chunk. Returns whether these were all of them.
     fn fill(&mut self, view: &View, tag: u8, key: &[u8]) -> Result<bool, ReadError> {
+        self.keyspace = tag;
         let keyspace = Keyspace(tag.into());
         let mut rows = view.replicated_rows(keyspace, key);
         while let Some((key, stored)) = rows.next_row()? {
             if keyspace == PAST && format::decode_past_key(key)?.1 < view.settings().compacted {
                 continue;
+            }
+            if keyspace == CHANGES && stored == LOST {
+                return Err(Malformed("a change").into());
             }
             let row = matches!(keyspace, DATA | PAST).then(|| DataRow::decode(stored)).transpose()?;
             let value_length = row.as_ref().map_or(stored.len(), DataRow::record_length);
@@ -168,12 +196,18 @@ impl<F: FnMut(&[u8])> Walk<F> {
             if self.length > 0 && self.length + length > self.max_bytes {
                 return Ok(false);
             }
+            let read = |DataRow { id, meta, value }: DataRow| {
+                view.value_once(value).map(|value| (format::record_header(id, meta), value))
+            };
+            let record = row.map(read).transpose().map_err(|error| match format::decode_past_key(key) {
+                Ok((key, _)) if keyspace == PAST => error.of_key(&key),
+                _ => error.of_key(key),
+            })?;
             (self.add)(&row_header(tag, key.len(), value_length));
             (self.add)(key);
-            if let Some(DataRow { id, meta, value }) = row {
-                let (header, length) = format::record_header(id, meta);
+            if let Some(((header, length), value)) = record {
                 (self.add)(&header[..length]);
-                (self.add)(&view.value_once(value)?);
+                (self.add)(&value);
             } else {
                 (self.add)(stored);
             }

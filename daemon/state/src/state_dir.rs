@@ -119,8 +119,35 @@ impl StateDir {
 
     /// Records durably that a database is damaged.
     pub(crate) fn mark_damaged(&self, number: u64) -> io::Result<()> {
-        self.files.create(&self.damage_mark(number))?.sync()?;
+        if self.is_marked_differing(number)? { Ok(()) } else { self.write_mark(number, b"") }
+    }
+
+    /// Records durably that a database differs from those of other replicas.
+    pub(crate) fn mark_differing(&self, number: u64) -> io::Result<()> {
+        self.write_mark(number, b"differs\n")
+    }
+
+    fn write_mark(&self, number: u64, content: &[u8]) -> io::Result<()> {
+        let file = self.files.create(&self.damage_mark(number))?;
+        file.append(content)?;
+        file.sync()?;
         self.files.sync_directory(&self.path)
+    }
+
+    /// Removes the record of damage, if there is one. If a crash brings it back, the database is checked again.
+    pub(crate) fn unmark(&self, number: u64) -> io::Result<()> {
+        match self.files.remove(&self.damage_mark(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    /// Whether a database was recorded as differing. Only the length of the record counts, so no flipped bit can hide it.
+    pub(crate) fn is_marked_differing(&self, number: u64) -> io::Result<bool> {
+        match self.files.open(&self.damage_mark(number)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            file => Ok(file?.length()? > 0),
+        }
     }
 
     /// Whether a database was recorded as damaged.

@@ -51,7 +51,7 @@ impl Builder {
         if let Some(open) = &self.open
             && open.block.ends().is_some_and(|(_, last)| compare(last, key).is_ge())
         {
-            return Err(open.table.damaged("its keys are out of order"));
+            return Err(open.table.inconsistent("its keys are out of order"));
         }
         if self.is_full_for(key, value) {
             self.end_table(false)?;

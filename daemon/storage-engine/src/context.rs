@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ahash::RandomState;
 use bytes::Bytes;
@@ -36,6 +36,7 @@ pub(crate) struct Context {
     pub(crate) frames: Cache<FrameId, Bytes, Memory, RandomState>,
     pub(crate) open_files: Cache<u64, Arc<dyn File>, UnitWeighter, RandomState>,
     next_table: AtomicU64,
+    is_inconsistent: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +79,18 @@ impl Context {
                 DefaultLifecycle::default(),
             ),
             next_table: AtomicU64::new(next_table),
+            is_inconsistent: AtomicBool::new(false),
         })
+    }
+
+    /// The error for damage behind valid checksums, which reads need not notice.
+    pub(crate) fn inconsistent(&self, path: &Path, problem: impl Into<String>) -> Error {
+        self.is_inconsistent.store(true, Ordering::Relaxed);
+        Error::damaged(path, problem)
+    }
+
+    pub(crate) fn is_inconsistent(&self) -> bool {
+        self.is_inconsistent.load(Ordering::Relaxed)
     }
 
     pub(crate) fn next_table(&self) -> u64 {

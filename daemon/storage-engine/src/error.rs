@@ -9,7 +9,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Why an operation has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk returned other data than was written, or could not return it.
+    /// The disk returned other data than was written, and did so again.
     #[error("{path} is damaged: {problem}")]
     Damaged {
         /// The file.
@@ -17,7 +17,15 @@ pub enum Error {
         /// What is wrong with it.
         problem: String,
     },
-    /// A write failed, or a read for a reason that says nothing about the data.
+    /// A read failed, or returned other bytes each time. That says nothing about the data, and may pass.
+    #[error("cannot read {path}: {source}")]
+    Unreadable {
+        /// The file.
+        path: PathBuf,
+        /// The reason.
+        source: io::Error,
+    },
+    /// A write failed, or an operation on the directory.
     #[error("cannot use {path}: {source}")]
     Io {
         /// The file or directory.
@@ -44,10 +52,7 @@ impl Error {
         |source| match source.kind() {
             io::ErrorKind::NotFound => Self::damaged(path, "it is missing"),
             io::ErrorKind::UnexpectedEof => Self::damaged(path, "it is truncated"),
-            _ if source.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => {
-                Self::damaged(path, format!("it cannot be read: {source}"))
-            }
-            _ => Self::io(path)(source),
+            _ => Self::Unreadable { path: path.to_owned(), source },
         }
     }
 }

@@ -12,6 +12,7 @@
 //! | `frame`, `block`, `index`, `filter`, `manifest` | the formats |
 //! | `files`, `context` | the file system, open files and the cache |
 //! | `builder`, `table`, `key_check` | write, read and verify one table |
+//! | `reread`, `reindex` | tell damage from a bad read; do without a damaged index |
 //! | `layout` | which tables a database consists of |
 //! | `cursor`, `scan`, `gaps`, `snapshot` | reads |
 //! | `salvage` | reads around damaged blocks, offline |
@@ -36,6 +37,8 @@ mod maintenance;
 mod manifest;
 mod merge;
 mod options;
+mod reindex;
+mod reread;
 mod rows;
 mod salvage;
 mod scan;

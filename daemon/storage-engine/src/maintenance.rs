@@ -1,4 +1,4 @@
-//! Decides which runs to merge and which segments to clean.
+//! Decides which runs to merge and which segments to clean. It goes around the tables in which damage was found.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -105,7 +105,7 @@ pub(crate) fn plan(layout: &Layout, options: &Options, allowance: Allowance) -> 
         size(merge) <= options.file_bytes
             || (merge.1 == 0 && expired_bytes(&layout.trees[merge.0], layout.mark) > 0)
     });
-    let cleanings = [due_cleaning(layout, options, allowance), due_join(&layout.segments, options)];
+    let cleanings = [due_cleaning(layout, options, allowance), due_join(layout, options)];
     let merges = |merges: Vec<_>| merges.into_iter().map(|(tree, run)| Task::Merge { tree, run });
     merges(urgent).chain(cleanings.into_iter().flatten().map(Task::Clean)).chain(merges(long)).collect()
 }
@@ -114,10 +114,16 @@ pub(crate) fn plan(layout: &Layout, options: &Options, allowance: Allowance) -> 
 fn due_merge(layout: &Layout, options: &Options, tree: usize) -> Option<usize> {
     let runs = &layout.trees[tree].runs;
     let unfinished = runs.iter().rposition(|run| run.inputs > 0);
-    let free = unfinished.map_or(0, |output| output + 1 + runs[output].inputs);
+    let floor = undamaged_from(runs);
+    let free = unfinished.map_or(0, |output| output + 1 + runs[output].inputs).max(floor);
     let first =
         outweighed(runs[free..].iter().map(Run::row_bytes), layout::schema(options, tree).fanout, options);
-    first.map(|first| free + first).or(unfinished)
+    first.map(|first| free + first).or(unfinished.filter(|&output| output >= floor))
+}
+
+/// The first run after all damaged ones. Only consecutive runs can be merged, so the older ones stay as they are.
+fn undamaged_from(runs: &[Run]) -> usize {
+    runs.iter().rposition(|run| run.tables.iter().any(|table| table.is_avoided())).map_or(0, |run| run + 1)
 }
 
 /// The first of some sizes that is due to be merged with all later ones.
@@ -141,7 +147,11 @@ fn outweighed(
 
 /// The tree with the most obsolete bytes, if all together have too many.
 fn due_sweep(layout: &Layout, allowance: Allowance) -> Option<usize> {
-    let is_ready = |tree: &Tree| !tree.runs.is_empty() && tree.runs.iter().all(|run| run.inputs == 0);
+    let is_ready = |tree: &Tree| {
+        !tree.runs.is_empty()
+            && tree.runs.iter().all(|run| run.inputs == 0)
+            && undamaged_from(&tree.runs) == 0
+    };
     let trees = layout.trees.iter().enumerate().filter(|(_, tree)| is_ready(tree));
     let trees = Vec::from_iter(trees.map(|(index, tree)| (obsolete_bytes(tree, layout.mark), index)));
     let total = layout.tables().map(|table| table.row_bytes).sum();
@@ -167,14 +177,15 @@ fn expired_bytes(tree: &Tree, mark: u64) -> u64 {
 /// The segment with the largest share of garbage and its small neighbours, if all together have too much.
 fn due_cleaning(layout: &Layout, options: &Options, allowance: Allowance) -> Option<Range<usize>> {
     let (segments, total) = (&layout.segments, layout.tables().map(|table| u64::from(table.length)).sum());
-    if segments.iter().map(Segment::garbage_bytes).sum::<u64>() <= allowance.of(total) / 3 * 2 {
+    let candidates = || segments.iter().enumerate().filter(|(_, segment)| values::can_clean(layout, segment));
+    if candidates().map(|(_, segment)| segment.garbage_bytes()).sum::<u64>() <= allowance.of(total) / 3 * 2 {
         return None;
     }
     let share = |segment: &Segment| (segment.garbage_bytes() << 32) / u64::from(segment.table.length);
-    let (worst, _) = segments.iter().enumerate().min_by_key(|(_, segment)| Reverse(share(segment)))?;
+    let (worst, _) = candidates().min_by_key(|(_, segment)| Reverse(share(segment)))?;
     let mut room = (options.file_bytes / 4).min(segments[worst].released_bytes);
     let mut fits = |segment: &&Segment| {
-        is_small(segment, options)
+        is_joinable(layout, segment, options)
             && room.checked_sub(segment.live_bytes()).inspect(|&left| room = left).is_some()
     };
     let before = segments[..worst].iter().rev().take_while(&mut fits).count();
@@ -182,9 +193,9 @@ fn due_cleaning(layout: &Layout, options: &Options, allowance: Allowance) -> Opt
 }
 
 /// Consecutive small segments that are worth joining, as slow writes leave them.
-fn due_join(segments: &[Segment], options: &Options) -> Option<Range<usize>> {
-    let mut start = 0;
-    for small in segments.split(|segment| !is_small(segment, options)) {
+fn due_join(layout: &Layout, options: &Options) -> Option<Range<usize>> {
+    let (segments, mut start) = (&layout.segments, 0);
+    for small in segments.split(|segment| !is_joinable(layout, segment, options)) {
         if let Some(first) = outweighed(small.iter().map(Segment::live_bytes), SEGMENT_FANOUT, options) {
             let mut bytes = 0;
             let fits = |segment: &&Segment| {
@@ -196,10 +207,13 @@ fn due_join(segments: &[Segment], options: &Options) -> Option<Range<usize>> {
         start += small.len() + 1;
     }
     // Otherwise the manifest would keep it for good.
-    let stranded = segments.split_last()?.1.iter().position(|segment| segment.table.embedded.is_some())?;
+    let is_stranded =
+        |segment: &Segment| segment.table.embedded.is_some() && values::can_clean(layout, segment);
+    let stranded = segments.split_last()?.1.iter().position(is_stranded)?;
     Some(stranded..stranded + 1)
 }
 
-fn is_small(segment: &Segment, options: &Options) -> bool {
-    segment.table.row_bytes < options.file_bytes / 8
+/// Whether a segment is small, and can be cleaned.
+fn is_joinable(layout: &Layout, segment: &Segment, options: &Options) -> bool {
+    segment.table.row_bytes < options.file_bytes / 8 && values::can_clean(layout, segment)
 }

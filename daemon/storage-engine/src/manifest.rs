@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::files::FileSystem;
 use crate::frame::{self, Compressor};
 use crate::layout::{Layout, Run};
+use crate::reread::read_checked;
 use crate::table::Descriptor;
 
 const NAME: &str = "MANIFEST";
@@ -59,13 +60,13 @@ impl Manifest {
     /// Reads the manifest, and returns its length too.
     pub(crate) fn read(files: &dyn FileSystem, directory: &Path, keyspaces: usize) -> Result<(Self, u64)> {
         let path = directory.join(NAME);
-        let content = files.read(&path).map_err(Error::unreadable(&path))?;
-        let (length, payload) = (content.len() as u64, frame::open(content, frame::seed(0, 0)));
-        let payload = payload.ok_or_else(|| Error::damaged(&path, "it does not match its checksum"))?;
-        Ok((
-            Self::decode(&payload, keyspaces).ok_or_else(|| Error::damaged(&path, "it is malformed"))?,
-            length,
-        ))
+        let check = |content: Vec<u8>| {
+            let (length, payload) = (content.len() as u64, frame::open(content, frame::seed(0, 0)));
+            let payload = payload.ok_or_else(|| Error::damaged(&path, "it does not match its checksum"))?;
+            let manifest = Self::decode(&payload, keyspaces);
+            Ok((manifest.ok_or_else(|| Error::damaged(&path, "it is malformed"))?, length))
+        };
+        read_checked(|| path.clone(), || files.read(&path).map_err(Error::unreadable(&path)), check)
     }
 }
 

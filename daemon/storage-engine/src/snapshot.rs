@@ -113,6 +113,23 @@ impl Snapshot {
         0..self.context.next_table()
     }
 
+    /// Whether damage was found behind valid checksums. Reads may then return wrong results without an error.
+    #[must_use]
+    pub fn is_inconsistent(&self) -> bool {
+        self.context.is_inconsistent()
+    }
+
+    /// Whether the read of a table has failed, and [no check](Self::verify_unreadable) has read it since.
+    #[must_use]
+    pub fn has_unreadable(&self) -> bool {
+        self.layout.tables().any(|table| table.is_unreadable())
+    }
+
+    /// Checks all bytes of those tables.
+    pub fn verify_unreadable(&self) -> Result<()> {
+        self.layout.tables().filter(|table| table.is_unreadable()).try_for_each(|table| table.verify())
+    }
+
     /// Takes the first table from a range of numbers, checks all of its bytes, and returns how many those are.
     pub fn verify_next(&self, numbers: &mut Range<u64>) -> Result<Option<u64>> {
         let tables = self.layout.tables().filter(|table| numbers.contains(&table.number));

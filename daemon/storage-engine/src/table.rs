@@ -5,10 +5,11 @@
 //! opening a database reads no table.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use quorumkv_mutants::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::block::Block;
@@ -19,6 +20,8 @@ use crate::filter::{self, Fingerprint};
 use crate::frame;
 use crate::index::Index;
 use crate::key_check;
+use crate::reindex;
+use crate::reread::read_checked;
 
 /// A larger frame takes too long for a reader that must not wait, even from the page cache.
 const MAX_RESIDENT_BYTES: usize = 128 << 10;
@@ -82,6 +85,16 @@ pub(crate) struct Table {
     is_draft: AtomicBool,
     /// Whether a manifest on the disk may list it.
     is_listed: AtomicBool,
+    faults: Faults,
+}
+
+/// What reads have found out about a table. Only a [verification](Table::verify) refutes it.
+#[derive(Default, Debug)]
+struct Faults {
+    is_damaged: AtomicBool,
+    is_unreadable: AtomicBool,
+    /// What replaces a damaged index, if anything can.
+    derived_index: OnceLock<Option<Bytes>>,
 }
 
 impl std::ops::Deref for Table {
@@ -96,7 +109,13 @@ impl Table {
     /// A table that is about to be written.
     pub(crate) fn draft(context: &Arc<Context>) -> Self {
         let descriptor = Descriptor { number: context.allocate_table(), ..Descriptor::default() };
-        Self { descriptor, context: Arc::clone(context), is_draft: true.into(), is_listed: false.into() }
+        Self {
+            descriptor,
+            context: Arc::clone(context),
+            is_draft: true.into(),
+            is_listed: false.into(),
+            faults: Faults::default(),
+        }
     }
 
     /// A table of the manifest.
@@ -106,6 +125,7 @@ impl Table {
             context: Arc::clone(context),
             is_draft: false.into(),
             is_listed: true.into(),
+            faults: Faults::default(),
         })
     }
 
@@ -122,6 +142,16 @@ impl Table {
         self.is_listed.store(is_listed, Ordering::Relaxed);
     }
 
+    /// Whether maintenance must leave it alone, because it is damaged.
+    pub(crate) fn is_avoided(&self) -> bool {
+        mutant!(DamagedTableMaintained => false, else self.faults.is_damaged.load(Ordering::Relaxed))
+    }
+
+    /// Whether a read has failed since it was last verified.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.faults.is_unreadable.load(Ordering::Relaxed)
+    }
+
     /// The block and the row of a key, which may be a tombstone.
     pub(crate) fn find(&self, key: &[u8], access: Access) -> Result<Option<(Block, usize)>> {
         let index = self.index(access)?;
@@ -129,32 +159,83 @@ impl Table {
         Ok(block.search(key).ok().map(|row| (block, row)))
     }
 
-    /// Asks the filter, if there is one.
+    /// Asks the filter, if there is an undamaged one.
     pub(crate) fn may_contain(&self, key: Fingerprint, access: Access) -> Result<bool> {
         if self.filter_pages == 0 {
             return Ok(true);
         }
         let (page, access) = (key.page(self.filter_pages as usize), Access { fills_cache: true, ..access });
-        Ok(key.is_in(&self.load(1 + page, self.filter_frame(page), access, filter::is_valid)?))
+        match self.load(1 + page, self.filter_frame(page), access, filter::is_valid) {
+            Err(Error::Damaged { .. }) => Ok(true),
+            page => Ok(key.is_in(&page?)),
+        }
     }
 
     pub(crate) fn index(&self, access: Access) -> Result<Index> {
         let access = Access { fills_cache: true, ..access };
-        self.load(0, self.index_at..self.length, access, Index::is_valid).map(Index::new)
+        match self.load(0, self.index_at..self.length, access, Index::is_valid) {
+            Err(error @ Error::Damaged { .. }) if access.waits => self.derived_index()?.ok_or(error),
+            index => index,
+        }
+        .map(Index::new)
+    }
+
+    #[cold]
+    fn derived_index(&self) -> Result<Option<Bytes>> {
+        if let Some(index) = self.faults.derived_index.get() {
+            return Ok(index.clone());
+        }
+        let (path, read) =
+            (|| self.context.path(self.number), || self.read(&(0..self.filter_at), Access::ONCE));
+        let derive = |blocks: Vec<u8>| {
+            reindex::index_of(self.number, &blocks).ok_or_else(|| self.damaged("a block is damaged too"))
+        };
+        let index = match self.noting(read_checked(path, read, derive)) {
+            Err(Error::Damaged { .. }) => None,
+            index => Some(index?),
+        };
+        Ok(self.faults.derived_index.get_or_init(|| index).clone())
     }
 
     pub(crate) fn block(&self, index: &Index, block: usize, access: Access) -> Result<Block> {
         let place = index.frame(block);
-        self.load(1 + self.filter_pages as usize + block, place, access, Block::is_valid).map(Block::new)
+        let payload = self.load(1 + self.filter_pages as usize + block, place, access, Block::is_valid);
+        payload.map(Block::new).map_err(|error| self.naming_keys(error, index, block))
+    }
+
+    /// Adds the keys of a damaged block to its error. Only tables with a filter have keys that a user would know.
+    #[cold]
+    fn naming_keys(&self, mut error: Error, index: &Index, block: usize) -> Error {
+        if let Error::Damaged { problem, .. } = &mut error
+            && self.filter_pages > 0
+        {
+            let from = if block == 0 { &self.first[..] } else { index.separator(block) };
+            let to = if block + 1 == index.blocks() { &self.last[..] } else { index.separator(block + 1) };
+            *problem = format!(
+                "{problem}; it has keys from \"{}\" to \"{}\"",
+                from.escape_ascii(),
+                to.escape_ascii()
+            );
+        }
+        error
     }
 
     /// Checks every byte of the file that has the table's name now, and that a search finds each row.
     pub(crate) fn verify(&self) -> Result<()> {
         let path = self.context.path(self.number);
-        let content = match &self.embedded {
-            Some(content) => content.to_vec(),
-            None => self.context.files.read(&path).map_err(Error::unreadable(&path))?,
+        let read = || match &self.embedded {
+            Some(content) => Ok(content.to_vec()),
+            None => self.context.files.read(&path).map_err(Error::unreadable(&path)),
         };
+        let verified = read_checked(|| path.clone(), read, |content| self.verify_content(&content));
+        self.faults.is_unreadable.store(matches!(verified, Err(Error::Unreadable { .. })), Ordering::Relaxed);
+        if verified.is_ok() {
+            self.faults.is_damaged.store(false, Ordering::Relaxed);
+        }
+        self.noting(verified)
+    }
+
+    fn verify_content(&self, content: &[u8]) -> Result<()> {
         let check = |place: Range<u32>, is_valid| {
             let frame = content.get(place.start as usize..place.end as usize);
             self.decode(frame.ok_or_else(|| self.damaged("it is truncated"))?.to_vec(), place.start, is_valid)
@@ -164,9 +245,10 @@ impl Table {
             (0..self.filter_pages as usize).map(|page| check(self.filter_frame(page), filter::is_valid));
         let pages = pages.collect::<Result<Vec<_>>>()?;
         for number in 0..index.blocks() {
-            let block = Block::new(check(index.frame(number), Block::is_valid)?);
+            let block = check(index.frame(number), Block::is_valid);
+            let block = Block::new(block.map_err(|error| self.naming_keys(error, &index, number))?);
             self.check_order(&index, number, &block)?;
-            key_check::filter(&pages, &block).map_err(|problem| self.damaged(problem))?;
+            key_check::filter(&pages, &block).map_err(|problem| self.inconsistent(problem))?;
         }
         Ok(())
     }
@@ -174,7 +256,7 @@ impl Table {
     /// Checks the [order](key_check::order) of the keys in one of its blocks.
     pub(crate) fn check_order(&self, index: &Index, number: usize, block: &Block) -> Result<()> {
         key_check::order([&self.first, &self.last], index, number, block)
-            .map_err(|problem| self.damaged(problem))
+            .map_err(|problem| self.inconsistent(problem))
     }
 
     /// Frees its file, and its part of the cache.
@@ -189,6 +271,21 @@ impl Table {
 
     pub(crate) fn damaged(&self, problem: impl Into<String>) -> Error {
         Error::damaged(&self.context.path(self.number), problem)
+    }
+
+    /// See [`Context::inconsistent`].
+    pub(crate) fn inconsistent(&self, problem: impl Into<String>) -> Error {
+        self.context.inconsistent(&self.context.path(self.number), problem)
+    }
+
+    /// Remembers what a read has found.
+    fn noting<T>(&self, read: Result<T>) -> Result<T> {
+        match &read {
+            Err(Error::Damaged { .. }) => self.faults.is_damaged.store(true, Ordering::Relaxed),
+            Err(Error::Unreadable { .. }) => self.faults.is_unreadable.store(true, Ordering::Relaxed),
+            Ok(_) | Err(Error::Io { .. } | Error::WouldBlock) => {}
+        }
+        read
     }
 
     fn filter_frame(&self, page: usize) -> Range<u32> {
@@ -207,7 +304,9 @@ impl Table {
         if let Some(payload) = self.context.frames.get(&(self.number, frame)) {
             return Ok(payload);
         }
-        let payload = self.decode(self.read(&place, access)?, place.start, is_valid)?;
+        let (path, read) = (|| self.context.path(self.number), || self.read(&place, access));
+        let payload =
+            self.noting(read_checked(path, read, |frame| self.decode(frame, place.start, is_valid)))?;
         if access.fills_cache {
             self.context.frames.insert((self.number, frame), payload.clone());
         }
@@ -241,7 +340,11 @@ impl Table {
         }
         let mut frame = vec![0; place.len()];
         let read = self.file().and_then(|file| file.read(&mut frame, place.start.into()));
-        read.map(|()| frame).map_err(|source| Error::unreadable(&self.context.path(self.number))(source))
+        read.map(|()| frame).map_err(|source| {
+            // The descriptor may be stale, as after an outage of a network file system.
+            self.context.open_files.remove(&self.number);
+            Error::unreadable(&self.context.path(self.number))(source)
+        })
     }
 
     fn file(&self) -> std::io::Result<Arc<dyn File>> {

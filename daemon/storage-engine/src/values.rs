@@ -18,12 +18,13 @@ use crate::block::row_bytes;
 use crate::builder::Builder;
 use crate::context::Context;
 use crate::cursor::{Cursor, Direction, Walk};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::frame::narrow;
 use crate::layout::{GARBAGE, Layout, Run, Segment};
 use crate::options::Address;
 use crate::rows::Rows;
 use crate::scan::Scan;
+use crate::table::Table;
 
 /// Records that values are released.
 pub(crate) fn release(
@@ -34,7 +35,8 @@ pub(crate) fn release(
     addresses.sort_unstable_by_key(|address| address.ordinal);
     let (mut rest, mut rows) = (&addresses[..], Rows::default());
     while let Some(first) = rest.first() {
-        let missing = || Error::damaged(&context.directory, format!("value {} is missing", first.ordinal));
+        let missing =
+            || context.inconsistent(&context.directory, format!("value {} is missing", first.ordinal));
         let index = layout.segment_of(first.ordinal).ok_or_else(missing)?;
         let segment = &mut layout.segments[index];
         let own;
@@ -65,6 +67,18 @@ pub(crate) fn is_stale(layout: &Layout, key: &[u8]) -> bool {
     })
 }
 
+/// Whether a segment and the list of its garbage are free of known damage.
+pub(crate) fn can_clean(layout: &Layout, segment: &Segment) -> bool {
+    let number = segment.table.number;
+    let lists_it = |table: &Table| {
+        decode_key(&table.first)
+            .zip(decode_key(&table.last))
+            .is_none_or(|(first, last)| (first.0..=last.0).contains(&number))
+    };
+    !segment.table.is_avoided()
+        && !layout.trees[layout.garbage()].tables().any(|table| table.is_avoided() && lists_it(table))
+}
+
 /// Rewrites consecutive segments without their garbage, in the same order. Returns the bytes that it copied.
 pub(crate) fn clean(context: &Arc<Context>, layout: &mut Layout, segments: Range<usize>) -> Result<u64> {
     let (mut builder, mut bytes) = (Builder::of_values(context), 0);
@@ -79,7 +93,7 @@ pub(crate) fn clean(context: &Arc<Context>, layout: &mut Layout, segments: Range
             cursor.advance()?;
         }
         if released.next().is_some() {
-            return Err(segment.table.damaged("it lacks a value that was released"));
+            return Err(segment.table.inconsistent("it lacks a value that was released"));
         }
         bytes += segment.live_bytes();
     }
@@ -100,7 +114,7 @@ fn released(layout: &Layout, segment: &Segment) -> Result<Vec<u64>> {
     let interval = (prefix(segment.table.number), Some(prefix(segment.table.number + 1)));
     let mut rows = Scan::new(&layout.trees[layout.garbage()], interval, Direction::Ascending);
     let (mut ordinals, malformed) =
-        (Vec::new(), || segment.table.damaged("the list of its garbage is malformed"));
+        (Vec::new(), || segment.table.inconsistent("the list of its garbage is malformed"));
     while let Some((key, list)) = rows.next_row()? {
         ordinals.extend(decode_list(key, list).ok_or_else(malformed)?);
     }

@@ -106,6 +106,12 @@ impl Status {
         Self { code, message: message.into() }
     }
 
+    /// The same with a reason after its text. Clients then recognise only its code.
+    #[must_use]
+    pub fn because(self, reason: &impl std::fmt::Display) -> Self {
+        Self::new(self.code, format!("{}: {reason}", self.message))
+    }
+
     /// Whether the status says that the caller lacks a login or a right.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self.code, Code::PermissionDenied | Code::Unauthenticated) || *self == Self::USER_EMPTY
@@ -219,7 +225,7 @@ impl From<Failure> for Status {
             ErrorCode::Overloaded => Self::TOO_MANY_REQUESTS,
             ErrorCode::DiskFull => Self::NO_SPACE,
             ErrorCode::TooLarge => Self::REQUEST_TOO_LARGE,
-            ErrorCode::Corruption => Self::CORRUPT,
+            ErrorCode::Corruption => Self::CORRUPT.because(&failure.message),
             // After these two, etcd's clients log in again. The code of a failure does not tell them from the others.
             ErrorCode::NotPermitted if failure.message == Denial::NoLogin.to_string() => Self::USER_EMPTY,
             ErrorCode::NotPermitted if failure.message == Denial::LoginOutdated.to_string() => {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -16,9 +16,10 @@ use quorumkv_server::threads::spawn_essential;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::flusher::{Flusher, Task};
+use super::rebuild::catch_up;
 use crate::fatal::die;
 use crate::shared::replies::failure_of;
-use crate::shared::{Done, OpenCalls};
+use crate::shared::{Done, OpenCalls, Rebuilt};
 
 /// The maximum number of entries in one batch of the state.
 const BATCH_ENTRIES: usize = 1024;
@@ -29,6 +30,9 @@ const DIRECT_APPLY_BYTES: usize = 512 << 10;
 
 /// The pause after a snapshot had no space on the disk. The next attempt begins with its first chunk again.
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often deferred entries are tried again.
+const DEFERRED_RETRY: Duration = Duration::from_millis(50);
 
 /// A job for the thread. Jobs are done in order.
 #[derive(Debug)]
@@ -41,6 +45,10 @@ pub(crate) enum Job {
     WriteChunk(SnapshotChunk),
     /// Replace the state with the snapshot.
     Install(EntryId),
+    /// Remove the chunks of a snapshot that is no longer wanted.
+    DiscardChunks,
+    /// Replace the state with an undamaged copy of it.
+    Replace(Box<Rebuilt>),
     /// Wait for the flusher, because the write buffer is full.
     AwaitFlush,
     /// Make the state durable.
@@ -103,6 +111,7 @@ impl Applier {
             flusher: flusher.clone(),
             staging: None,
             digest: None,
+            deferred: Vec::new(),
         };
         let thread = spawn_essential("kvd", "applier", move || worker.run(&queue))?;
         let reserve = ReserveThread::start(state.clone())?;
@@ -125,7 +134,7 @@ impl Applier {
         let bytes: usize = entries.iter().map(|entry| footprint(entry)).sum();
         if bytes > DIRECT_APPLY_BYTES
             || self.unfinished.load(Ordering::Acquire) > 0
-            || self.flusher.is_broken()
+            || self.flusher.is_halted()
         {
             self.submit(Job::Apply(entries));
             return None;
@@ -160,6 +169,8 @@ struct Worker {
     flusher: Flusher,
     staging: Option<Staging>,
     digest: Option<DigestTask>,
+    /// The entries that wait while the flusher is halted. They count towards the replica's backlog, which bounds them.
+    deferred: Vec<Arc<Entry>>,
 }
 
 impl Worker {
@@ -174,6 +185,8 @@ impl Worker {
                 Job::Apply(entries) => next = self.apply(entries, queue),
                 Job::WriteChunk(chunk) => self.write_chunk(&chunk),
                 Job::Install(snapshot) => self.install(snapshot),
+                Job::DiscardChunks => self.staging = None,
+                Job::Replace(copy) => self.replace(*copy),
                 Job::AwaitFlush => self.flusher.wait(),
                 Job::Persist => self.flusher.submit(Task::Persist(self.state.applied())),
             }
@@ -185,6 +198,16 @@ impl Worker {
 
     /// Waits for a job; `None` if there will be no more.
     fn wait(&mut self, queue: &Receiver<Job>) -> Option<Job> {
+        if !self.deferred.is_empty() {
+            return match queue.recv_timeout(DEFERRED_RETRY) {
+                Ok(job) => {
+                    self.taken += 1;
+                    Some(job)
+                }
+                Err(RecvTimeoutError::Timeout) => Some(Job::Apply(Vec::new())),
+                Err(RecvTimeoutError::Disconnected) => None,
+            };
+        }
         // A digest needs the state after a later entry.
         if self.digest.is_none() {
             self.unfinished.fetch_sub(std::mem::take(&mut self.taken), Ordering::Release);
@@ -197,6 +220,14 @@ impl Worker {
     /// Applies entries together with those queued behind them. Returns the next job, if one was taken from
     /// the queue.
     fn apply(&mut self, mut entries: Vec<Arc<Entry>>, queue: &Receiver<Job>) -> Option<Job> {
+        if self.flusher.is_halted() {
+            self.deferred.append(&mut entries);
+            return None;
+        }
+        if !self.deferred.is_empty() {
+            self.deferred.append(&mut entries);
+            entries = std::mem::take(&mut self.deferred);
+        }
         let mut next = None;
         while entries.len() < BATCH_ENTRIES {
             let Ok(job) = queue.try_recv() else { break };
@@ -221,8 +252,11 @@ impl Worker {
 
     /// Applies entries a few at a time, because readers of the state, among them the owner, wait while
     /// entries are applied.
-    fn apply_all(&self, mut entries: &[Arc<Entry>]) {
-        while !self.flusher.is_broken() && !entries.is_empty() {
+    fn apply_all(&mut self, mut entries: &[Arc<Entry>]) {
+        while !entries.is_empty() {
+            if self.flusher.is_halted() || !self.deferred.is_empty() {
+                return self.deferred.extend_from_slice(entries);
+            }
             let (some, others) = entries.split_at(few(entries));
             let (fill, last) = (self.state.gather(some), some[some.len() - 1].id.index);
             self.observers.iter().for_each(|observer| observer.applied(some));
@@ -283,8 +317,19 @@ impl Worker {
         };
         self.flusher.submit(Task::Install(Box::new(staging)));
         self.flusher.wait();
+        self.deferred.retain(|entry| entry.id.index > snapshot.index);
         self.observers.iter().for_each(|observer| observer.installed(snapshot));
         self.report(Done::Installed { snapshot });
+    }
+
+    /// No entry is applied meanwhile, so the copy is the same state, and the observers need not know.
+    fn replace(&self, mut copy: Rebuilt) {
+        let caught_up = catch_up(&mut copy, &self.state);
+        if caught_up.is_ok() {
+            self.flusher.submit(Task::Install(Box::new(copy.staging)));
+            self.flusher.wait();
+        }
+        self.report(Done::StateReplaced(caught_up));
     }
 
     fn report(&self, done: Done) {

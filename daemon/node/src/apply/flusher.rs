@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use kvd_state::{ApplyError, Cause, PersistError, Staging, State};
+use kvd_state::{Cause, PersistError, Staging, State};
 use quorumkv_protocol::{EntryId, LogIndex};
 use quorumkv_replica::DigestTask;
 use quorumkv_server::threads::spawn_essential;
@@ -60,6 +60,8 @@ struct Flags {
     /// Whether a [`Task::Move`] is queued or running.
     is_moving: AtomicBool,
     is_broken: AtomicBool,
+    /// Whether the last move has failed at a read.
+    is_blocked: AtomicBool,
 }
 
 impl Flusher {
@@ -95,10 +97,20 @@ impl Flusher {
         let _ = reached.recv();
     }
 
-    /// Whether no more entries may be applied, because the state is damaged. Another state has to replace it.
-    pub(super) fn is_broken(&self) -> bool {
-        self.flags.is_broken.load(Ordering::Acquire)
+    /// Whether no more entries may be applied for now, because those in memory cannot be moved.
+    pub(super) fn is_halted(&self) -> bool {
+        self.flags.is_broken.load(Ordering::Acquire) || self.flags.is_blocked.load(Ordering::Acquire)
     }
+}
+
+/// What has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Work {
+    /// A move. It is the last resort if it has [tolerated damage](State::tolerate_damage).
+    Move {
+        is_last_resort: bool,
+    },
+    Maintenance,
 }
 
 struct Worker {
@@ -125,7 +137,7 @@ impl Worker {
                     if (is_idle && !self.is_cleaning) || self.moved_at.elapsed() > max_time {
                         self.is_cleaning = self.move_upto(before.index);
                     } else {
-                        self.is_cleaning = self.maintain(State::clean);
+                        self.is_cleaning = self.clean();
                     }
                 }
             }
@@ -141,7 +153,7 @@ impl Worker {
             Task::Persist(upto) => {
                 self.persist(upto);
                 // With a short log, this may be the only kind of task for a long time.
-                self.is_cleaning = self.maintain(State::clean);
+                self.is_cleaning = self.clean();
             }
             Task::Digest(task) => self.hand_out_view(task),
             Task::Install(staging) => {
@@ -149,6 +161,7 @@ impl Worker {
                 if let Err(error) = staging.install() {
                     die(&format!("the snapshot of {snapshot} cannot be installed: {error}"));
                 }
+                self.flags.is_blocked.store(false, Ordering::Release);
                 self.flags.is_broken.store(false, Ordering::Release);
             }
             Task::Barrier(barrier) => drop(barrier),
@@ -162,20 +175,33 @@ impl Worker {
     /// Returns whether more maintenance is due.
     fn move_upto(&mut self, upto: LogIndex) -> bool {
         self.moved_at = Instant::now();
-        self.maintain(|state| state.move_upto(upto))
+        if self.is_broken() {
+            return false;
+        }
+        let work = self.move_work();
+        if let Err(error) = self.state.flush_upto(upto) {
+            self.failed(work, &error.to_string(), error.cause());
+            return false;
+        }
+        self.flags.is_blocked.store(false, Ordering::Release);
+        self.clean()
     }
 
-    /// Runs `work` unless the state is broken. Returns `false` if it did not run, or failed.
-    fn maintain(&self, work: impl FnOnce(&State) -> Result<bool, ApplyError>) -> bool {
+    fn move_work(&self) -> Work {
+        Work::Move { is_last_resort: self.state.tolerates_damage() }
+    }
+
+    /// Returns whether more maintenance is due; `false` if it did not run, or failed.
+    fn clean(&self) -> bool {
         !self.is_broken()
-            && work(&self.state).unwrap_or_else(|error| {
-                self.failed(&error.to_string(), error.cause());
+            && self.state.clean().unwrap_or_else(|error| {
+                self.failed(Work::Maintenance, &error.to_string(), error.cause());
                 false
             })
     }
 
     fn persist(&self, upto: EntryId) {
-        let mut persisted = None;
+        let (mut persisted, work) = (None, self.move_work());
         if !self.is_broken() {
             let result = match self.state.persist_upto(upto.index) {
                 Ok(()) => Ok(upto),
@@ -186,7 +212,7 @@ impl Worker {
                 // The replica may not know yet that later entries are applied.
                 Ok(stored) => persisted = Some(if stored.index < upto.index { stored } else { upto }),
                 Err(PersistError::NoSpace) => {}
-                Err(error) => self.failed(&error.to_string(), error.cause()),
+                Err(error) => self.failed(work, &error.to_string(), error.cause()),
             }
         }
         self.report(Done::StatePersisted(persisted));
@@ -196,26 +222,35 @@ impl Worker {
         if self.is_broken() {
             return;
         }
+        let work = self.move_work();
         match self.state.view_at(task.compare.index) {
             Ok(Some(view)) => self.report(Done::StateAt { task, view }),
             // This node takes no part in the round.
             Ok(None) => {}
-            Err(error) => self.failed(&error.to_string(), error.cause()),
+            Err(error) => self.failed(work, &error.to_string(), error.cause()),
         }
     }
 
-    /// No more entries can be applied to this state. If the reason is damage, the leader's state can replace
-    /// it.
-    fn failed(&self, error: &str, cause: Cause) {
-        self.flags.is_broken.store(true, Ordering::Release);
+    /// Work that has failed at a read changes nothing, and is retried: maintenance goes around damage, and a move waits
+    /// until the disk works or the damage is tolerated. If neither can help, another state has to replace this one.
+    fn failed(&self, work: Work, error: &str, cause: Cause) {
         if self.state.disk_bytes().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             die(&format!("the data directory is gone ({error}); {DIRECTORY_GONE_ADVICE}"));
         }
+        let (database, what) = (self.state.database(), error.to_owned());
+        let is_hopeless = work == Work::Move { is_last_resort: true } || self.state.faults().is_inconsistent;
         match cause {
-            Cause::Damage => {
-                self.report(Done::StateBroken { database: self.state.database(), what: error.to_owned() });
+            Cause::Damage if is_hopeless => {
+                self.flags.is_broken.store(true, Ordering::Release);
+                return self.report(Done::StateBroken { database, what });
             }
+            Cause::Damage => self.report(Done::StateDamaged { database, what }),
+            // The owner finds that among the state's faults.
+            Cause::Unreadable => {}
             Cause::NoSpace | Cause::Disk => die(error),
+        }
+        if work != Work::Maintenance {
+            self.flags.is_blocked.store(true, Ordering::Release);
         }
     }
 

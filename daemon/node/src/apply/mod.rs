@@ -2,6 +2,7 @@
 
 mod applier;
 mod flusher;
+mod rebuild;
 mod snapshots;
 
 #[cfg(test)]
@@ -9,6 +10,7 @@ mod tests;
 
 pub(crate) use applier::{Applier, ApplyObserver, Job};
 pub(crate) use quorumkv_links::log::{LogOptions, LogWriter, OpenLogError};
+pub(crate) use rebuild::{Answer, CHUNK_BYTES, Rebuild};
 pub(crate) use snapshots::SnapshotServer;
 
 use std::ops::ControlFlow;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvd_machine::{KeyView, StateView, Visitor};
 use kvd_old_formats::{ConversionError, convert_and_open};
-use kvd_state::{OpenStateError, Options, ReadError, State};
+use kvd_state::{Cause, OpenStateError, Options, ReadError, State};
 use quorumkv_protocol::access::AccessTable;
 use quorumkv_protocol::history::ClusterSettings;
 use quorumkv_protocol::lease::Lease;
@@ -65,11 +67,11 @@ pub(crate) struct StateHandle(pub(crate) State, pub(crate) WarmLeases);
 
 impl StateView for StateHandle {
     fn get(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
-        self.0.get(key).map_err(unreadable)
+        self.0.get(key).map_err(|error| self.unreadable(&error))
     }
 
     fn checksum(&self, key: &[u8], id: WriteId) -> Result<Option<u32>, Unreadable> {
-        self.0.checksum(key, id).map_err(unreadable)
+        self.0.checksum(key, id).map_err(|error| self.unreadable(&error))
     }
 
     fn configuration(&self) -> Configuration {
@@ -101,7 +103,7 @@ impl StateView for StateHandle {
         lease: LeaseId,
         visit: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
     ) -> Result<(), Unreadable> {
-        self.0.reader().attached(lease, None, visit).map_err(unreadable)
+        self.0.reader().attached(lease, None, visit).map_err(|error| self.unreadable(&error))
     }
 
     fn take_read_ahead(&self, lease: LeaseId) -> bool {
@@ -136,23 +138,28 @@ impl KeyView for StateHandle {
         visit: Visitor,
     ) -> Result<(), Unreadable> {
         let Span::Key(key) = span else {
-            return KeyView::scan(&self.0.reader(), span, order, projection, visit).map_err(unreadable);
+            return KeyView::scan(&self.0.reader(), span, order, projection, visit)
+                .map_err(|error| self.unreadable(&error));
         };
         let _ = self.item(key, projection)?.map(visit);
         Ok(())
     }
 
     fn item(&self, key: &Bytes, projection: Projection) -> Result<Option<KeyValue>, Unreadable> {
-        self.0.item(key, projection).map(|(item, _)| item).map_err(unreadable)
+        self.0.item(key, projection).map(|(item, _)| item).map_err(|error| self.unreadable(&error))
     }
 }
 
-/// Reports damage to the replica. Any other failure ends the process.
-#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
-fn unreadable(error: ReadError) -> Unreadable {
-    if !error.is_damage() {
-        die(&format!("the state cannot be read: {error}"));
+impl StateHandle {
+    /// Tells the replica of a failed read, and keeps the reason for the owner. Any other failure ends the process.
+    #[cold]
+    fn unreadable(&self, error: &ReadError) -> Unreadable {
+        if matches!(error.cause(), Cause::Disk | Cause::NoSpace) {
+            die(&format!("the state cannot be read: {error}"));
+        }
+        if self.0.note_failed_read(error) {
+            tracing::error!("{error}");
+        }
+        Unreadable
     }
-    tracing::error!("the state is damaged: {error}");
-    Unreadable
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kvd_machine::KeyView;
-use kvd_state::ReadError;
+use kvd_state::{Cause, ReadError};
 use quorumkv_etcd::status::Status;
 use quorumkv_etcd::store::View;
 use quorumkv_protocol::range::{KeyValue, Order, Projection, Span};
@@ -31,7 +31,8 @@ pub(super) fn checked<T>(node: &Node, database: u64, read: Result<T, ReadError>)
         Err(error) => {
             drop(unreadable(node, &error, database));
             // The other nodes have the key. Clients try them after this code, and not after that of corruption.
-            Err(if node.topology.is_sole_voter() { Status::CORRUPT } else { Status::UNHEALTHY })
+            let is_lost = node.topology.is_sole_voter() && error.cause() != Cause::Unreadable;
+            Err(if is_lost { Status::CORRUPT } else { Status::UNHEALTHY }.because(&error))
         }
     }
 }

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvd_state::{Scrub, Scrubbed, Shortage, View};
+use kvd_state::{ReadError, RestoreError, Scrub, Scrubbed, Shortage, Staging, View};
 use quorumkv_links::PeerEvent;
+use quorumkv_links::log::ReadEntriesError;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::membership::{ChangeRequest, Member};
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::peer::{Digest, SnapshotChunk};
 use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use quorumkv_replica::{DigestTask, LogRead, PersistId};
-use quorumkv_wal::VerifyError;
+use quorumkv_wal::{Reader, VerifyError};
 use tokio::sync::oneshot;
 
 use super::{LeaderCall, LeaderOperation, Prefetched, Scan};
@@ -86,6 +87,12 @@ pub(crate) enum Done {
     StateDamaged { database: u64, what: String },
     /// Nothing can be applied to the state any more, because it is damaged.
     StateBroken { database: u64, what: String },
+    /// The state in this database was checked again.
+    StateChecked { database: u64, checked: Checked },
+    /// A copy of the state in this database was made, or could not be.
+    StateCopied { database: u64, copy: Result<Box<Rebuilt>, RebuildError> },
+    /// That copy has replaced the state, or could not.
+    StateReplaced(Result<(), RebuildError>),
     /// A part of the data on disk was scrubbed.
     Scrubbed(Box<ScrubReport>),
     /// Entries were read from the log.
@@ -106,6 +113,44 @@ pub(crate) enum Done {
     Resigned(bool),
     /// The result of a free-space check.
     DiskChecked(Option<Shortage>),
+}
+
+/// The result of checking a state again.
+#[derive(Debug)]
+pub(crate) enum Checked {
+    /// The tables that could not be read were read again, with this result.
+    Reread(Result<(), ReadError>),
+    /// All checksums hold.
+    Intact,
+    /// Not all do. The text describes the first damage.
+    Damaged(String),
+    /// The state is marked as differing from the others.
+    Differs,
+    /// Not all of it could be read.
+    Incomplete,
+}
+
+/// An undamaged copy of the state in a database. It may lack the last entries, which the log has.
+#[derive(Debug)]
+pub(crate) struct Rebuilt {
+    pub(crate) database: u64,
+    pub(crate) staging: Staging,
+    pub(crate) log: Reader,
+}
+
+/// Why an attempt to rebuild the state has failed. The state is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RebuildError {
+    #[error("no member that answers has a good copy: {what}")]
+    NoCopy { cursor: Bytes, what: String },
+    #[error(transparent)]
+    Store(#[from] RestoreError),
+    #[error(transparent)]
+    Log(#[from] ReadEntriesError),
+    #[error("the log lacks entry {0}")]
+    NotLogged(EntryId),
+    #[error("the state was replaced or found to be wrong meanwhile, or the node stops")]
+    Obsolete,
 }
 
 /// The result of scrubbing a part of log and state.

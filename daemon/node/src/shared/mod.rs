@@ -29,7 +29,7 @@ pub(crate) use age::{Age, Clocks};
 pub(crate) use availability::{DAMAGED_STATE, Service, Unavailable};
 pub(crate) use call::{Arrival, LeaderCall, LeaderOperation, change_request};
 pub(crate) use cold_reader::{Lane, Prefetched, SLOW_DISK};
-pub(crate) use events::{Done, Event, ScrubReport, Timed};
+pub(crate) use events::{Checked, Done, Event, RebuildError, Rebuilt, ScrubReport, Timed};
 pub(crate) use formation::AWAITS_SECOND_VOTER;
 pub(crate) use health::CONNECTED;
 pub(crate) use load::Load;

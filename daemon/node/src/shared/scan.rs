@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvd_state::{Page, ReadError, Record, Values, View};
+use kvd_state::{Cause, Page, ReadError, Record, Values, View};
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{
     CountCursor, CountStep, Failure, Item, KeyItem, KeyPage, MAX_SCAN_ITEMS, Scanned, SnapshotPage, Versioned,
@@ -178,5 +178,6 @@ pub(crate) fn unreadable(node: &Node, error: &ReadError, database: u64) -> Respo
         // If the owner is too busy, it will find the damage by itself.
         let _ = node.events.try_send(Event::StateDamaged { database, what: error.to_string() });
     }
-    failure(ErrorCode::Corruption, error.to_string())
+    let code = if error.cause() == Cause::Unreadable { ErrorCode::NotReady } else { ErrorCode::Corruption };
+    failure(code, error.to_string())
 }

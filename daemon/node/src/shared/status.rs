@@ -81,7 +81,7 @@ impl Node {
             return format!("damage in the {}: {}{remedy}", found.part.name(), found.what);
         }
         if status.damaged {
-            return "the state is damaged, which this node found before its restart: it is not used, and about to be replaced by the leader's"
+            return "the state cannot be read, or was marked as damaged before a restart: it is not used until it passes a check, or is replaced by the leader's"
                 .to_owned();
         }
         if let Some(stall) = status.stall {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvd_state::Cause;
 use quorumkv_protocol::access::{Requirement, Right};
 use quorumkv_protocol::client::{Failure, Got, Written};
 use quorumkv_protocol::command::CommandResult;
@@ -107,6 +108,9 @@ impl Pending {
                 leader: leader.and_then(|leader| self.node.topology.address_of(leader)),
                 ..failure_of(ErrorCode::NotLeader, "this node no longer leads; nothing was written")
             }),
+            (Reply::Failed { code: ErrorCode::Corruption, differing: None, .. }, waiting) => {
+                waiting.fail(self.unreadable());
+            }
             (Reply::Failed { code, differing, evidence }, waiting) => {
                 waiting.fail(Failure { evidence, ..failure_of(code, self.message(code, differing)) });
             }
@@ -160,6 +164,16 @@ impl Pending {
             Some(replay) if arrival != Arrival::Forwarded => replay.start(&self.node, result, reply),
             Some(_) | None => reply.send(Response::Executed(result)),
         }
+    }
+
+    /// The failure of a request for which the replica could not read the state.
+    fn unreadable(&self) -> Failure {
+        let Some(failed) = self.node.state().last_failed_read() else {
+            return failure_of(ErrorCode::Corruption, self.message(ErrorCode::Corruption, None));
+        };
+        let code =
+            if failed.cause == Cause::Unreadable { ErrorCode::NotReady } else { ErrorCode::Corruption };
+        failure_of(code, format!("the request needs data that cannot be read; last: {}", failed.what))
     }
 
     /// The address of a member, or else its identity.

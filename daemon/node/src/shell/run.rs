@@ -37,7 +37,7 @@ use super::listeners::Listeners;
 use super::maintenance::Maintenance;
 use super::mirror::Mirror;
 use super::open::{Opened, open};
-use super::owner::{DamageReports, LongSteps, Owner, Sources, Stopped};
+use super::owner::{DamageReports, Lending, LongSteps, Owner, Repair, Sources, Stopped};
 use super::pending::Pending;
 use super::rejoin;
 use super::removal;
@@ -370,7 +370,7 @@ impl Start {
             lowest_protocol: VERSIONS.lowest,
             ..Settings::default()
         };
-        let warm_leases = WarmLeases::default();
+        let (warm_leases, is_marked) = (WarmLeases::default(), recovered.damaged);
         let state = StateHandle(node.state().clone(), warm_leases.clone());
         let session_timeout = self.config.session_timeout;
         let snapshots = SnapshotServer::new(node.state().clone(), Arc::clone(&node.load));
@@ -398,6 +398,8 @@ impl Start {
             scaled: Instant::now(),
             inbox: Inbox::default(),
             damage: DamageReports::new(node.state().database()),
+            repair: Repair::new(is_marked),
+            lending: Lending::default(),
             settings: node.state().settings(),
             maintenance: Maintenance::new(
                 Arc::clone(node),

@@ -81,6 +81,9 @@ pub(crate) const HORIZON: &[u8] = b"h";
 /// Key of the state's version.
 pub(crate) const COUNTER: &[u8] = b"v";
 
+/// The value of a row of `past` or `changes` that is unknown because of damage. It decodes as neither.
+pub(crate) const LOST: &[u8] = b"";
+
 /// Precedes the version in a request's result. No outcome begins with it.
 const HAS_VERSION: u8 = 0xff;
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kvd_storage_engine::{self as tables, Access, Edit};
+use kvd_storage_engine::{self as tables, Access, Edit, Snapshot};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::access::RowChange;
 use quorumkv_protocol::history::ClusterSettings;
@@ -11,7 +11,7 @@ use quorumkv_protocol::{EntryId, LogIndex, Version};
 use super::{REQUESTS_INTACT, RowWriter, Store};
 use crate::batch::Batch;
 use crate::deletions::Deletions;
-use crate::error::ApplyError;
+use crate::error::{ApplyError, Cause};
 use crate::format::{self, DATA, DataRow, META, PAST};
 use crate::ledger::Ledger;
 use crate::position::Position;
@@ -62,10 +62,16 @@ impl Store {
         keys.sort_unstable_by_key(|&(head, key, _)| (head, key));
         let mut history = Vec::with_capacity(batch.history_len());
         let has_space = self.rows.has_space_for(batch.bytes);
+        let mut lost = Vec::new();
         for (_, key, changes) in keys {
-            let stored = match self.rows.peek(key) {
-                Some(cached) => cached,
-                None => before.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()?,
+            let stored = match self.rows.peek(key).map_or_else(|| stored_row(&before, key), Ok) {
+                Err(error)
+                    if error.cause() == Cause::Damage && self.tolerates_damage.load(Ordering::Relaxed) =>
+                {
+                    mutant!(LostRowTakenForAbsent => (), else lost.push((key, changes)));
+                    None
+                }
+                stored => stored?,
             };
             let address = out.change_key(stored, key, changes, history_from, &mut history)?;
             // Until the batch leaves the write buffer, readers find its keys there.
@@ -75,18 +81,23 @@ impl Store {
             }
         }
         let is_stored = |row: &[u8]| batch.deletions.as_deref() == Some(row);
-        match (before.get(META, format::DELETIONS, Access::CACHED, is_stored)?, &batch.deletions) {
+        // If the row cannot be read, it is replaced.
+        let is_stored = before.get(META, format::DELETIONS, Access::CACHED, is_stored).unwrap_or(Some(false));
+        match (is_stored, &batch.deletions) {
             (Some(true), _) | (None, None) => {}
             (_, Some(row)) => out.edit.put(META, format::DELETIONS, row),
             (Some(false), None) => out.edit.delete(META, format::DELETIONS),
         }
-        drop(before);
         history.sort_unstable_by_key(|(id, _)| *id);
         let mut ledger = self.ledger();
         for (id, change) in &history {
             out.put_change(*id, change);
             ledger.add(id.version, change.size());
         }
+        if !lost.is_empty() {
+            out.replace_lost(&before, &lost, history_from)?;
+        }
+        drop(before);
         change_meta(&mut out.edit, batch);
         Ok(self.write(out.edit, batch.end.applied, ledger)?)
     }
@@ -133,6 +144,10 @@ impl Store {
         *self.write_recent() = Recent::after(position, settings);
         Ok(())
     }
+}
+
+fn stored_row(snapshot: &Snapshot, key: &[u8]) -> Result<Option<DataRow>, ApplyError> {
+    Ok(snapshot.get(DATA, key, Access::CACHED, DataRow::decode)?.transpose()?)
 }
 
 /// Adds leases, the results of requests, users and roles, the settings, the version and the configuration to an

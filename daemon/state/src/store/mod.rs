@@ -33,7 +33,7 @@ use crate::recent::{Fill, Recent};
 use crate::reclaim::Pacer;
 use crate::row_cache::RowCache;
 use crate::state_dir::Directory;
-use crate::{MAX_KEY_LENGTH, Options};
+use crate::{FailedRead, MAX_KEY_LENGTH, Options};
 
 /// The maximum number of deleted keys to gather. Every scan walks through them until they are in the database.
 const MAX_DELETED_KEYS: usize = 4096;
@@ -71,6 +71,10 @@ pub(crate) struct Store {
     pacer: Mutex<Pacer>,
     /// Whether the last batch that changed keys deleted some. It is assumed until there is such a batch.
     has_deleted: AtomicBool,
+    /// See [`State::tolerate_damage`](crate::State::tolerate_damage).
+    pub(crate) tolerates_damage: AtomicBool,
+    /// See [`State::last_failed_read`](crate::State::last_failed_read).
+    pub(crate) failed_read: Mutex<Option<FailedRead>>,
     database: Database,
     directory: Directory,
 }
@@ -123,6 +127,8 @@ impl Store {
             moved_bytes: AtomicU64::new(0),
             pacer: Mutex::new(Pacer::new()),
             has_deleted: AtomicBool::new(true),
+            tolerates_damage: AtomicBool::new(false),
+            failed_read: Mutex::default(),
             database,
             directory,
         }

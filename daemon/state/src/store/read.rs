@@ -32,7 +32,7 @@ impl Store {
 
     /// Like [`resident`](Self::resident), but it waits for the disk, and caches the row with a pin.
     pub(crate) fn read(&self, key: &[u8], need: Need, pin: &Weak<()>) -> Result<(Row, Version), ReadError> {
-        self.look_up(key, need, Access::CACHED, Some(pin))
+        self.look_up(key, need, Access::CACHED, Some(pin)).map_err(|error| error.of_key(key))
     }
 
     fn look_up(

@@ -3,13 +3,14 @@
 //! Each value in the value log is owned by one row: first in `data`, and then in `past` if the history keeps it. It is
 //! released by the commit that replaces it without history, or by the merge that drops its expired row.
 
-use kvd_storage_engine::{self as tables, Address, Edit};
+use bytes::Bytes;
+use kvd_storage_engine::{self as tables, Address, Direction, Edit, Snapshot};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
 
 use crate::Record;
 use crate::batch::{Change, KeyChanges};
-use crate::format::{self, ATTACHED, CHANGES, ChangeId, ChangeRow, DATA, DataRow, PAST, StoredValue};
+use crate::format::{self, ATTACHED, CHANGES, ChangeId, ChangeRow, DATA, DataRow, LOST, PAST, StoredValue};
 
 /// Changes for the keyspace `changes`.
 pub(super) type History<'a> = Vec<(ChangeId, ChangeRow<&'a [u8]>)>;
@@ -61,6 +62,37 @@ impl RowWriter {
             history.push((id, ChangeRow::new(key, replaced_length)));
         }
         latest.map_or(Ok(None), |record| self.put(key, record))
+    }
+
+    /// Corrects the rows of keys that were [changed](Self::change_key) as if they were new, because their stored rows
+    /// are damaged. The keys are in order. The values of those rows stay in the value log.
+    pub(super) fn replace_lost(
+        &mut self,
+        before: &Snapshot,
+        lost: &[(&[u8], KeyChanges)],
+        history_from: Option<Version>,
+    ) -> tables::Result<()> {
+        for &(key, changes) in lost {
+            if changes.latest().record.is_none() {
+                self.edit.delete(DATA, key);
+            }
+            let first = changes.iter().next().and_then(Change::id);
+            if let Some(id) = first.filter(|id| history_from.is_some_and(|from| id.version >= from)) {
+                self.edit.put(PAST, &format::past_key(key, id.version), LOST);
+                self.edit.put(CHANGES, &id.to_bytes(), LOST);
+            }
+        }
+        // Any lease may have had such a key, and must not take it along when it ends.
+        let mut attached = before.scan(ATTACHED, (Bytes::new(), None), Direction::Ascending);
+        while let Some((row, _)) = attached.next_row()? {
+            let Ok(key) = format::decode_attached_key(row) else { continue };
+            let Ok(at) = lost.binary_search_by(|(lost, _)| (*lost).cmp(&key[..])) else { continue };
+            let lease = lost[at].1.latest().record.as_ref().and_then(|record| record.meta.lease);
+            if lease.is_none_or(|lease| format::attached_key(lease, &key)[..] != *row) {
+                self.edit.delete(ATTACHED, row);
+            }
+        }
+        Ok(())
     }
 
     /// Counts the rows that `latest` replaces, and deletes those that it does not overwrite.

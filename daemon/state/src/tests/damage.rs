@@ -41,7 +41,7 @@ fn flush(state: &State) -> Vec<PathBuf> {
     table_files(state)
 }
 
-fn flip(path: &Path, offset: u64) {
+pub(super) fn flip(path: &Path, offset: u64) {
     let file = OpenOptions::new().read(true).write(true).open(path).expect("a table");
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset).expect("read");
@@ -167,6 +167,10 @@ fn damage_is_noted_until_another_state_is_installed() {
     state.apply(&entries(1..=200)).expect("apply");
     assert!(!state.is_marked_damaged());
     state.mark_damaged(state.database()).expect("noted");
+    assert!(!state.is_marked_differing().expect("readable"));
+    state.mark_differing(state.database()).expect("noted");
+    state.mark_damaged(state.database()).expect("noted again");
+    assert!(state.is_marked_differing().expect("readable"), "the graver mark stays");
     drop(state);
     let state = open(&path);
     assert!(state.is_marked_damaged());
@@ -180,7 +184,7 @@ fn damage_is_noted_until_another_state_is_installed() {
 
 /// A failed write or sync never counts as damage that another state could repair. It ends the process.
 #[test]
-fn only_a_read_that_the_medium_fails_is_damage() {
+fn no_io_error_is_damage() {
     let dir = tempdir().expect("a directory");
     let write = |version| [write_entry(version, vec![put("key", noise(10_000))], Outcome::Applied)];
     let state = open_with(dir.path(), options());
@@ -200,13 +204,11 @@ fn only_a_read_that_the_medium_fails_is_damage() {
         let read = state.view().expect_err("it needs a write");
         assert!(read.is_failed_write() && !read.is_damage(), "{read}");
     }
-    for (operation, code, is_damage) in
-        [("read", Errno::IO, true), ("open", Errno::ACCESS, false), ("open", Errno::MFILE, false)]
-    {
+    for (operation, code) in [("read", Errno::IO), ("open", Errno::ACCESS), ("open", Errno::MFILE)] {
         let read = failing(operation, ".table", code).expect("open").get(b"key").expect_err(operation);
-        assert_eq!((read.is_damage(), read.is_failed_write()), (is_damage, false), "{read}");
+        assert_eq!((read.cause(), read.is_failed_write()), (Cause::Unreadable, false), "{read}");
         let opening = failing(operation, "MANIFEST", code).expect_err(operation);
-        assert_eq!(opening.is_damage(), is_damage, "{opening}");
+        assert!(!opening.is_damage(), "{opening}");
     }
     assert!(!failing("sync_directory", "state-1", Errno::IO).expect_err("it syncs").is_damage());
 }

@@ -42,14 +42,14 @@ pub(super) fn restore(from: &State, to: &State) {
     staging.install().expect("install");
 }
 
-fn next_entry(state: &State, effects: Vec<Effect>, controls: Vec<Control>) -> Version {
+pub(super) fn next_entry(state: &State, effects: Vec<Effect>, controls: Vec<Control>) -> Version {
     let entry = entry_of(state.applied().index.get() + 1, effects, controls);
     state.apply(&[entry]).expect("apply");
     state.version()
 }
 
 /// Turns history on or off, or compacts all of it.
-fn start_history(state: &State, is_on: bool) {
+pub(super) fn start_history(state: &State, is_on: bool) {
     let (history, compacted) = (is_on.then(Retention::default), state.applied().index.next().as_version());
     next_entry(
         state,

@@ -18,6 +18,7 @@ mod lookup;
 mod on_fuse;
 mod on_tmpfs;
 mod reclaim;
+mod repair;
 mod restore;
 mod scan;
 mod sharing;

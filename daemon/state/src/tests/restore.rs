@@ -207,7 +207,7 @@ fn wrong_pieces_are_refused() {
 fn wrong_cursors_are_refused() {
     let dir = tempdir().expect("a directory");
     let source = SnapshotSource::open(&state_at(dir.path(), 10)).expect("a source");
-    for cursor in [&b"\0"[..], b"\x01", b"\x02key", &[0; 65_537]] {
+    for cursor in [&b"\0"[..], b"\x04", b"\x02key", &[0; 65_537]] {
         assert!(matches!(source.chunk(cursor, 100), Err(ChunkError::Cursor)), "{cursor:?}");
     }
     assert!(source.chunk(&[0xff; 3], 100).is_err());

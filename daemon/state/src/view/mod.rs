@@ -105,6 +105,16 @@ impl View {
         Ok(Self::of(Sources { snapshot, stored, batches, position, settings, complete_from, store }))
     }
 
+    /// Like [`open`](Self::open), with the settings and the position from memory, for when their rows cannot be read.
+    pub(crate) fn open_without_reads(store: Arc<Store>) -> Self {
+        let (no_move, recent) = (store.moving(), store.read_recent());
+        let (position, settings) = (recent.oldest().before, recent.oldest().settings_before);
+        let (snapshot, stored) = (store.database().snapshot(), position.version);
+        drop((recent, no_move));
+        let (batches, complete_from) = (Vec::new(), settings.history.map(|_| settings.compacted));
+        Self::of(Sources { snapshot, stored, batches, position, settings, complete_from, store })
+    }
+
     /// A view of the database and of the write buffer.
     pub(crate) fn with_recent(store: Arc<Store>) -> Self {
         // No move begins or ends under this lock, so the snapshot lacks at most the batches that are there.
@@ -205,13 +215,14 @@ impl View {
     /// # Errors
     /// See [`ReadError`].
     pub fn get(&self, key: &[u8]) -> Result<Option<Record>, ReadError> {
-        self.row(key, self.version)?.map(|row| self.record(row, Values::Read)).transpose()
+        let record = self.row(key, self.version)?.map(|row| self.record(row, Values::Read));
+        record.transpose().map_err(|error| error.of_key(key))
     }
 
     fn row(&self, key: &[u8], at: Version) -> Result<Option<DataRow>, ReadError> {
         match self.buffered(key, at) {
             Some(change) => Ok(change.record.map(DataRow::from)),
-            None if is_key(key) => self.sources.stored_row(key, at),
+            None if is_key(key) => self.sources.stored_row(key, at).map_err(|error| error.of_key(key)),
             None => Ok(None),
         }
     }
@@ -251,7 +262,8 @@ impl View {
     }
 
     fn key_value(&self, key: Bytes, row: DataRow, values: Values) -> Result<KeyValue, ReadError> {
-        Ok(row.meta.item(key, self.value(row.value, values)?, row.id.version))
+        let value = self.value(row.value, values).map_err(|error| error.of_key(&key))?;
+        Ok(row.meta.item(key, value, row.id.version))
     }
 
     pub(crate) fn snapshot(&self) -> &Snapshot {

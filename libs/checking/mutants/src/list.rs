@@ -538,6 +538,12 @@ mutants! {
     // Bugs that simulations reach rarely or never. A test in its own crate enables each, and must detect it.
     /// The check of a lease's keys stays valid after another key was attached.
     LeaseCheckKept,
+    /// One read with a wrong checksum counts as damage.
+    FirstBadReadIsDamage,
+    /// A flush takes a row that it cannot read for an absent one, and so the history shows its key as new.
+    LostRowTakenForAbsent,
+    /// Merges and cleaning choose a damaged table again and again.
+    DamagedTableMaintained,
     /// A new cluster's first leader logs the writes that wait for it before it begins to count versions.
     FirstWritePrecedesUpgrade,
     /// A restoring follower whose log differs gives up the pull.

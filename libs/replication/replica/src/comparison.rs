@@ -101,7 +101,12 @@ impl Comparison {
         let Some(round) = &self.current else { return };
         let mut participants = others.filter(|node| core.links.contains(node)).chain([me]);
         let is_complete = participants.all(|node| round.digests.contains_key(&node));
-        let timeout = period.max(core.settings.heartbeat) * ROUND_TIMEOUT_PAUSES;
+        // Damaged members repair each other from their states at the index of a round, so they wait for the next.
+        let pauses = |usual| if core.integrity.is_tolerated() { 1 } else { usual };
+        let (timeout, rest) = (
+            period.max(core.settings.heartbeat) * pauses(ROUND_TIMEOUT_PAUSES),
+            period * pauses(PAUSES_BETWEEN_PASSES),
+        );
         if !is_complete && now.since(round.started) < timeout {
             return;
         }
@@ -119,7 +124,7 @@ impl Comparison {
         // quorum, the range is skipped so that the others are still checked.
         if let (true, Some(next)) = (right.is_some() == (groups.len() == 1), round.next) {
             if next.is_empty() {
-                self.due = now + period * PAUSES_BETWEEN_PASSES;
+                self.due = now + rest;
             }
             self.begin = next;
         }

@@ -160,6 +160,13 @@ pub enum Input<P = Mutation, R = Proposal> {
     },
     /// A part of this node's state cannot be read any more, or nothing can be applied to it.
     StateDamaged,
+    /// A check has shown that the state returns no wrong data. That ends its quarantine, unless it differs from a
+    /// quorum's, or a snapshot is being installed.
+    StateChecked {
+        /// Whether all of it can be read. If not, only the requests that need the rest fail, as on a sole voter, until
+        /// the next check or snapshot.
+        is_intact: bool,
+    },
     /// The snapshot is now this node's state, as [`Task::Install`](crate::Task::Install) asked.
     Installed {
         /// The snapshot.

@@ -2,7 +2,8 @@
 //! (docs/design/recovery.md#damage).
 //!
 //! Votes and promises are in the log, so a node with a damaged state keeps voting. It serves no reads, does
-//! not lead, and applies nothing until it has pulled the leader's full state.
+//! not lead, and applies nothing until it has pulled the leader's full state, or until a check has shown that its
+//! own returns no wrong data.
 
 use quorumkv_protocol::peer::{Compare, Compared, Digest, MAX_COMPARED_BYTES};
 use quorumkv_protocol::{Epoch, LogIndex};
@@ -22,6 +23,8 @@ pub(crate) struct Integrity {
     found: Option<Damage>,
     /// Whether a sole voter, which cannot be repaired, has reported the damage.
     reported: bool,
+    /// Whether the state is used although parts of it cannot be read, because no leader could replace it.
+    is_tolerated: bool,
     /// The latest requested comparison, and this node's answer once it is computed.
     requested: Option<(Epoch, u64)>,
     digest: Option<Digest>,
@@ -37,7 +40,23 @@ impl Integrity {
 
     /// Records damage, which is handled at the next flush.
     pub(crate) fn found(&mut self, damage: Damage) {
-        self.found.get_or_insert(damage);
+        if !self.is_tolerated || damage != Damage::Unreadable {
+            self.found.get_or_insert(damage);
+        }
+    }
+
+    /// Records that the state returns no wrong data. If that ends a quarantine, returns the last entry that was applied
+    /// or queued for that.
+    pub(crate) fn checked(&mut self, is_intact: bool) -> Option<LogIndex> {
+        if [self.damage, self.found].contains(&Some(Damage::Differs)) {
+            return None;
+        }
+        (self.damage, self.found, self.reported, self.is_tolerated) = (None, None, false, !is_intact);
+        self.damaged.take()
+    }
+
+    pub(crate) const fn is_tolerated(&self) -> bool {
+        self.is_tolerated
     }
 
     pub(crate) const fn is_damaged(&self) -> bool {

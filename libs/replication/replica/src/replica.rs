@@ -148,6 +148,7 @@ impl<M: Machine> Replica<M> {
             }
             Input::Digested { epoch, round, digest, next } => self.digested(epoch, round, digest, next),
             Input::StateDamaged => self.core.integrity.found(Damage::Unreadable),
+            Input::StateChecked { is_intact } => self.state_checked(is_intact),
         }
     }
 
@@ -279,6 +280,8 @@ impl<M: Machine> Replica<M> {
                 self.candidacy.on_leaderless(&mut self.core, from, promise, last);
                 self.check_leader();
             }
+            // These concern only the state, so kvd's shell handles them.
+            PeerMessage::Rows { .. } | PeerMessage::RowsReply { .. } => {}
         }
     }
 

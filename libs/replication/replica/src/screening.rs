@@ -11,11 +11,16 @@ use crate::time::Timestamp;
 use crate::waiting::written;
 
 impl<M: Machine> Core<M> {
-    /// Fails a request that needs a damaged part of the state. If there are other voters, one of them is
-    /// about to take over.
+    /// Whether this node continues with a state that it cannot read completely.
+    pub(crate) fn tolerates_damage(&self) -> bool {
+        self.is_sole_voter() || self.integrity.is_tolerated()
+    }
+
+    /// Fails a request that needs a damaged part of the state. Unless that is tolerated, another voter is about to
+    /// take over.
     pub(crate) fn cannot_evaluate(&mut self, token: Token) {
         self.integrity.found(Damage::Unreadable);
-        if self.is_sole_voter() {
+        if self.tolerates_damage() {
             self.refuse(token, ErrorCode::Corruption);
         } else {
             self.out.answer(token, Reply::NotLeader { leader: None });

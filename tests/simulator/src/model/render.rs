@@ -198,6 +198,8 @@ pub(crate) fn message(message: &PeerMessage<Mutation>) -> String {
             format!("NotMember by {} since {}", id(*named), id(*since))
         }
         PeerMessage::Doubt { epoch: of } => format!("Doubt {}", epoch(*of)),
+        PeerMessage::Rows { at, .. } => format!("Rows after {}", id(*at)),
+        PeerMessage::RowsReply { .. } => "RowsReply".to_owned(),
         PeerMessage::Leaderless { promise, last } => {
             format!("Leaderless, promised {}, last {}", epoch(*promise), id(*last))
         }
@@ -453,6 +455,8 @@ pub(crate) fn input(input: &Input) -> String {
         Input::Installed { snapshot } => format!("installed snapshot {}", id(*snapshot)),
         Input::Digested { round, next, .. } => format!("digested round {round} up to {next:?}"),
         Input::StateDamaged => "its state is damaged".to_owned(),
+        Input::StateChecked { is_intact: true } => "its state is intact".to_owned(),
+        Input::StateChecked { is_intact: false } => "its state is usable despite damage".to_owned(),
     }
 }
 

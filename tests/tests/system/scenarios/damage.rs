@@ -117,6 +117,36 @@ async fn damage_after_a_repair_marks_the_new_state_on_the_disk() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn members_that_are_all_damaged_repair_each_other() -> Result<()> {
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let mut values = [(); 3].map(|()| vec![0; 20 << 10]);
+    for (i, value) in values.iter_mut().enumerate() {
+        fastrand::fill(value);
+        cluster.client().put(format!("key-{i}"), value.clone()).await?;
+    }
+    let expected = wait_identical(&cluster).await?;
+    for i in 0..3 {
+        cluster.terminate(i).await?;
+    }
+    for (i, value) in values.iter().enumerate() {
+        let database = database(cluster.data_dir(i))?;
+        for table in files(&database, "table")? {
+            if let Some(at) = memmem::find(&fs::read(&table)?, value) {
+                flip(&table, at as u64)?;
+            }
+        }
+        // With the mark, none of them leads before it knows of its damage.
+        fs::write(database.with_extension("damaged"), "")?;
+    }
+    cluster.restart(&[0, 1, 2]).await?;
+    for i in 0..3 {
+        repaired(&cluster, i, DamagedPart::State).await?;
+    }
+    ensure!(wait_identical(&cluster).await? == expected, "something has changed");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_manifest_is_rewritten_without_another_node() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;

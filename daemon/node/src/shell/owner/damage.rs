@@ -1,12 +1,14 @@
 //! Handles damage to the state, and computes the digests that detect divergence between replicas.
 
-use kvd_state::View;
+use kvd_state::{State, View};
 use quorumkv_protocol::EntryId;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{Damage, DigestTask, Input, Notice};
 
 use super::Owner;
 use super::damage_reports::Report;
+use super::lending::Lending;
+use super::repair::Repair;
 use crate::shared::Done;
 
 impl Owner {
@@ -20,12 +22,36 @@ impl Owner {
         self.on_damage_report(Report { database, what, is_broken: true });
     }
 
-    fn on_damage_report(&mut self, report: Report) {
+    pub(super) fn on_damage_report(&mut self, report: Report) {
+        let (is_first, is_broken) = (!self.damage.is_reported, report.is_broken);
         let Some(what) = self.damage.screen(report, self.node.state().database()) else { return };
         if self.node.health.damage_noticed(DamagedPart::State, &what) {
             tracing::error!("the state is damaged: {what}");
         }
+        if is_first && (self.replica.status().damaged || !self.node.topology.is_sole_voter()) {
+            self.record_damage(State::mark_damaged);
+        }
+        self.repair.damaged();
+        if is_broken || self.node.state().faults().is_inconsistent {
+            self.distrust_state();
+        }
         self.step_replica(Input::StateDamaged);
+    }
+
+    /// Changes the mark that tells the next start of damage.
+    pub(super) fn record_damage(&self, record: fn(&State, u64) -> std::io::Result<()>) {
+        let (state, database) = (self.node.state().clone(), self.damage.database);
+        self.node.tasks.spawn_blocking(move || {
+            if let Err(error) = record(&state, database) {
+                tracing::warn!("cannot record on the disk whether the state is damaged: {error}");
+            }
+        });
+    }
+
+    /// Forgets all about a database that was replaced. Returns a report that has waited for that.
+    pub(super) fn follow_database(&mut self) -> Option<Report> {
+        self.repair = Repair::new(false);
+        self.damage.installed(self.node.state().database())
     }
 
     /// A snapshot has replaced the state.
@@ -34,7 +60,7 @@ impl Owner {
         if self.damage.is_reported && !self.replica.status().damaged {
             self.repaired();
         }
-        let early = self.damage.installed(self.node.state().database());
+        let early = self.follow_database();
         self.step_replica(Input::Installed { snapshot });
         if let Some(report) = early {
             self.on_damage_report(report);
@@ -50,18 +76,16 @@ impl Owner {
     pub(super) fn on_damage_notice(&mut self, notice: &Notice) {
         match notice {
             Notice::Damaged(damage) => {
-                self.node.health.damage_noticed(DamagedPart::State, describe(*damage));
+                // A failed read is damage only if a report says so.
+                if *damage == Damage::Differs {
+                    self.node.health.damage_noticed(DamagedPart::State, describe(*damage));
+                    self.distrust_state();
+                    self.record_damage(State::mark_differing);
+                }
                 // Replicas must not continue with copies of the damaged state.
                 self.snapshots.close_all();
                 self.node.limits.snapshots.close_all();
-                if self.replica.status().damaged {
-                    let (state, database) = (self.node.state().clone(), self.damage.database);
-                    self.node.tasks.spawn_blocking(move || {
-                        if let Err(error) = state.mark_damaged(database) {
-                            tracing::warn!("cannot record on the disk that the state is damaged: {error}");
-                        }
-                    });
-                }
+                self.lending = Lending::default();
             }
             Notice::Repaired { .. } => self.repaired(),
             Notice::Undecided { groups, index } => {
@@ -80,7 +104,9 @@ impl Owner {
     }
 
     /// The state has reached the version of which a digest was asked for.
-    pub(super) fn digest(&self, DigestTask { epoch, compare }: DigestTask, view: View) {
+    pub(super) fn digest(&mut self, DigestTask { epoch, compare }: DigestTask, view: View) {
+        self.lending.offer(&view);
+        self.rebuild_from(&view);
         let (done, database) = (self.done.clone(), view.database());
         self.node.tasks.spawn_blocking(move || {
             // A row that cannot be read is reported by the digest that covers it.

@@ -6,6 +6,7 @@ use quorumkv_links::PeerEvent;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::{Failure, NodeRole};
 use quorumkv_protocol::command::Command;
+use quorumkv_protocol::peer::PeerMessage;
 use quorumkv_protocol::{ErrorCode, LogIndex, NodeId, Response};
 use quorumkv_replica::{Input, Proposal, Reply, Token};
 use slotmap::{DefaultKey, Key};
@@ -37,7 +38,15 @@ impl Owner {
                 self.prefetcher.on_loaded(&events, expired, rows);
                 return events.into_iter().for_each(|event| self.dispatch(event));
             }
-            Event::Peer(PeerEvent::Message { from, envelope }) => Input::Message { from, envelope },
+            Event::Peer(PeerEvent::Message { from, envelope }) => match envelope.body {
+                PeerMessage::Rows { at, cursor } => {
+                    return self.lend_rows(from, envelope.correlation, at, cursor);
+                }
+                PeerMessage::RowsReply { chunk } => {
+                    return self.repair.on_answer((from, envelope.correlation, chunk));
+                }
+                _ => Input::Message { from, envelope },
+            },
             // The event may come from a link that was closed since.
             Event::Peer(PeerEvent::Up(node)) if !self.links.contains(node) => return,
             Event::Peer(PeerEvent::Up(node)) => Input::PeerUp(node),
@@ -163,9 +172,8 @@ impl Owner {
                 for replica in self.replica.progress().iter().filter(|replica| replica.caught_up) {
                     self.snapshots.release(replica.node);
                 }
-                let Some(base) =
-                    self.maintenance.on_persisted(persisted, self.slowest_follower(), &mut self.log)
-                else {
+                let needed = self.slowest_follower().into_iter().chain(self.repair.needed()).min();
+                let Some(base) = self.maintenance.on_persisted(persisted, needed, &mut self.log) else {
                     return;
                 };
                 Input::Trimmed(base)
@@ -178,6 +186,9 @@ impl Owner {
             }
             Done::StateDamaged { database, what } => return self.state_damaged(database, what),
             Done::StateBroken { database, what } => return self.state_broken(database, what),
+            Done::StateChecked { database, checked } => return self.on_state_checked(database, checked),
+            Done::StateCopied { database, copy } => return self.on_state_copied(database, copy),
+            Done::StateReplaced(result) => return self.on_state_replaced(result),
             Done::Scrubbed(report) => {
                 let Some((database, what)) = self.maintenance.on_scrubbed(*report, &mut self.log) else {
                     return;
@@ -186,7 +197,10 @@ impl Owner {
             }
             Done::LogRead { read, entries } => Input::LogRead { read, entries },
             Done::ChunkRead { to, chunk } => Input::ChunkRead { to, chunk },
-            Done::ChunkWritten { snapshot, next } => Input::ChunkWritten { snapshot, next },
+            Done::ChunkWritten { snapshot, next } => {
+                self.repair.chunk_written(next.as_ref());
+                Input::ChunkWritten { snapshot, next }
+            }
             Done::ChunkRejected { snapshot } => Input::ChunkRejected { snapshot },
             Done::Installed { snapshot } => return self.installed(snapshot),
             Done::Epoch(counter) => {

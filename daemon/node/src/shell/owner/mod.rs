@@ -4,8 +4,10 @@ mod damage;
 mod damage_reports;
 mod dispatch;
 mod effects;
+mod lending;
 mod long_steps;
 mod members;
+mod repair;
 mod report;
 mod scaling;
 
@@ -24,7 +26,9 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::damage_reports::DamageReports;
+pub(super) use self::lending::Lending;
 pub(super) use self::long_steps::LongSteps;
+pub(super) use self::repair::Repair;
 use super::election::{Election, ElectionAction};
 use super::errands;
 use super::inbox::{BATCH, Inbox};
@@ -87,6 +91,8 @@ pub(super) struct Owner {
     /// The cluster's settings, as they were last reported.
     pub(super) settings: ClusterSettings,
     pub(super) damage: DamageReports,
+    pub(super) repair: Repair,
+    pub(super) lending: Lending,
     /// The configuration that removed this node.
     pub(super) removed: Option<EntryId>,
     /// Increments the start counter when the node stops; `None` without a data directory.
@@ -273,6 +279,7 @@ impl Owner {
         }
         self.follow_stateful_set();
         self.promote_intended_voter();
+        self.tick_repair();
         self.maintenance.tick(&self.replica.status(), &mut self.log, &self.applier);
     }
 

@@ -173,7 +173,7 @@ impl Reader {
             let unknown = KeyAnswer::Absent { deleted: None };
             let own = match if counts { core.key_answer(&read.key) } else { Ok(unknown.clone()) } {
                 Ok(own) => own,
-                Err(Unreadable) if core.is_sole_voter() => {
+                Err(Unreadable) if core.tolerates_damage() => {
                     self.fail_unreadable(core, &read);
                     continue;
                 }
@@ -314,7 +314,7 @@ impl Reader {
         self.finish(core, read.token, failed);
     }
 
-    /// Fails a read of damaged data on a sole voter.
+    /// Fails a read of damaged data on a node that tolerates it.
     fn fail_unreadable<M: Machine>(&mut self, core: &mut Core<M>, read: &Read) {
         core.integrity.found(Damage::Unreadable);
         let failed = Reply::Failed { code: ErrorCode::Corruption, differing: None, evidence: None };

@@ -114,6 +114,16 @@ impl<M: Machine> Replica<M> {
         self.core.out.notice(Notice::Repaired { snapshot });
     }
 
+    /// Uses a quarantined state again, and applies the entries that were committed meanwhile.
+    pub(super) fn state_checked(&mut self, is_intact: bool) {
+        if !self.puller.is_installing()
+            && let Some(applied) = self.core.integrity.checked(is_intact)
+        {
+            self.puller.cancel();
+            self.core.apply_from(applied.next());
+        }
+    }
+
     pub(super) fn tick_pull(&mut self) {
         self.begin_repair();
         let is_candidate = matches!(self.role, Role::Candidate(_));

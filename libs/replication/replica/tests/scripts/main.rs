@@ -21,6 +21,7 @@
 //! lead 1 5                    the election names node 1, with counter 5
 //! resign 1                    the election asks node 1 to step down
 //! copies                      all nodes learn that their data are older copies
+//! check 1 is intact|usable    a check shows that the state of node 1 returns no wrong data
 //! disk 1 is full|free         node 1 is told whether its disk is full
 //! write 1 k=v                 a client writes at node 1; its request gets the next token: t1, t2, ...
 //! delete 1 k | cas 1 k=v at 3 | read 1 k | scan 1
@@ -136,6 +137,9 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
         ["apply", id] => cluster.apply(node(id)),
         ["work", id] => cluster.work(node(id)),
         ["flip", id, key] => cluster.damage(node(id), key, true),
+        ["check", id, "is", how] => {
+            cluster.input(node(id), Input::StateChecked { is_intact: *how == "intact" })
+        }
         ["spoil", id, key] => cluster.damage(node(id), key, false),
         ["trim", id, "to", index] => cluster.trim(node(id), LogIndex::new(number(index))),
         ["deliver", from, "->", to] => cluster.deliver(node(from), node(to)),

@@ -59,6 +59,8 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         | PeerMessage::HeartbeatReply(_)
         | PeerMessage::NotMember { .. }
         | PeerMessage::Doubt { .. }
-        | PeerMessage::Leaderless { .. } => {}
+        | PeerMessage::Leaderless { .. }
+        | PeerMessage::Rows { .. }
+        | PeerMessage::RowsReply { .. } => {}
     }
 }

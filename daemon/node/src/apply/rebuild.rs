@@ -1,0 +1,156 @@
+//! Rebuilds a damaged state beside it, while it stays in use (docs/design/recovery.md#repair-without-an-intact-leader).
+//!
+//! All replicas have the same rows after one entry. So the copy takes each row from this node's view after that entry,
+//! or else from another member's. It then catches up from the log, and replaces the state at exactly its last entry.
+//! The replica notices nothing of that.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kvd_state::{Progress, Staging, State, View};
+use quorumkv_links::log::{mark, read_entries};
+use quorumkv_protocol::NodeId;
+use quorumkv_protocol::mutation::Mutation;
+use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage, SnapshotChunk};
+use quorumkv_replica::Outgoing;
+use quorumkv_wal as wal;
+
+use crate::shared::{Node, RebuildError, Rebuilt};
+
+/// The size of the rows, or of the entries, that are read at once.
+pub(crate) const CHUNK_BYTES: usize = 256 << 10;
+
+/// A member that takes longer to answer is not asked again in this attempt.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often the members are asked for the same rows. One that lags has its view later.
+const MAX_ROUNDS: u32 = 4;
+const ROUND_PAUSE: Duration = Duration::from_millis(400);
+
+/// How long the log may take to write an entry that is applied already.
+const LOG_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The copy catches up in the background until it lacks fewer entries than this, or this many times.
+const MAX_LAG: u64 = 1000;
+const MAX_CATCH_UPS: u32 = 16;
+
+/// A member's answer: who it is, the correlation, and the rows.
+pub(crate) type Answer = (NodeId, u64, Option<SnapshotChunk>);
+
+/// One attempt.
+#[derive(Debug)]
+pub(crate) struct Rebuild {
+    pub(crate) node: Arc<Node>,
+    pub(crate) view: View,
+    /// The members to ask. The last one that had rows is first.
+    pub(crate) peers: Vec<NodeId>,
+    pub(crate) answers: Receiver<Answer>,
+    pub(crate) correlation: u64,
+    pub(crate) log: wal::Reader,
+}
+
+impl Rebuild {
+    /// Makes the copy. If the last attempt has ended at a `hole`, nothing is written unless the rows from there on can
+    /// be had now. Blocks.
+    pub(crate) fn run(mut self, hole: Option<Bytes>) -> Result<Rebuilt, RebuildError> {
+        let mut next = hole;
+        while let Some(cursor) = next {
+            next = self.chunk(cursor)?.next;
+        }
+        let mut staging = Staging::begin(self.node.state(), self.view.applied())?;
+        while let Some(position) = staging.position() {
+            if staging.write(&self.chunk(position.cursor)?)? == Progress::Ignored {
+                return Err(RebuildError::Obsolete);
+            }
+        }
+        let Self { node, view, log, .. } = self;
+        let mut copy = Rebuilt { database: view.database(), staging, log };
+        drop(view);
+        for _ in 0..MAX_CATCH_UPS {
+            catch_up(&mut copy, node.state())?;
+            let lag = node.state().applied().index.since(copy.staging.identity().index);
+            if lag < MAX_LAG || node.stopping.is_cancelled() {
+                break;
+            }
+        }
+        Ok(copy)
+    }
+
+    fn chunk(&mut self, cursor: Bytes) -> Result<SnapshotChunk, RebuildError> {
+        if self.node.stopping.is_cancelled() {
+            return Err(RebuildError::Obsolete);
+        }
+        self.view.readable_chunk(&cursor, CHUNK_BYTES).or_else(|error| {
+            self.fetch(&cursor).ok_or_else(|| RebuildError::NoCopy { cursor, what: error.to_string() })
+        })
+    }
+
+    fn fetch(&mut self, cursor: &Bytes) -> Option<SnapshotChunk> {
+        for round in 0..MAX_ROUNDS {
+            if round > 0 && !self.peers.is_empty() && !self.node.stopping.is_cancelled() {
+                sleep(ROUND_PAUSE);
+            }
+            for peer in self.peers.clone() {
+                if let Some(chunk) = self.ask(peer, cursor) {
+                    self.peers.sort_by_key(|&other| other != peer);
+                    return Some(chunk);
+                }
+            }
+        }
+        None
+    }
+
+    fn ask(&mut self, to: NodeId, cursor: &Bytes) -> Option<SnapshotChunk> {
+        self.correlation += 1;
+        let (correlation, at, asked) = (self.correlation, self.view.applied(), Instant::now());
+        let body = PeerMessage::Rows { at, cursor: Some(cursor.clone()) };
+        self.node.routes.send(Outgoing { to, envelope: PeerEnvelope { correlation, body } });
+        let is_wanted = |chunk: &SnapshotChunk| {
+            (chunk.position.snapshot, &chunk.position.cursor) == (at, cursor)
+                && chunk.next.as_ref().is_none_or(|next| next > cursor)
+        };
+        while asked.elapsed() < REPLY_TIMEOUT
+            && self.node.routes.is_connected(to)
+            && !self.node.stopping.is_cancelled()
+        {
+            match self.answers.recv_timeout(ROUND_PAUSE) {
+                Ok((from, echoed, chunk)) if (from, echoed) == (to, correlation) => {
+                    return chunk.filter(is_wanted);
+                }
+                Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        self.peers.retain(|&peer| peer != to);
+        None
+    }
+}
+
+/// Makes the copy durable, with all entries that the state has applied by now.
+pub(super) fn catch_up(copy: &mut Rebuilt, state: &State) -> Result<(), RebuildError> {
+    let (Rebuilt { database, staging, log }, applied) = (copy, state.applied());
+    if state.database() != *database || state.faults().is_inconsistent {
+        return Err(RebuildError::Obsolete);
+    }
+    // The log may still have entries that committed ones have replaced. With the last one, it has all before it.
+    let started = Instant::now();
+    while staging.identity() != applied && log.mark(applied.index.get()) != Some(mark(applied)) {
+        if started.elapsed() > LOG_TIMEOUT {
+            return Err(RebuildError::NotLogged(applied));
+        }
+        sleep(POLL_INTERVAL);
+    }
+    while staging.identity() != applied {
+        let mut entries = read_entries::<Mutation>(log, staging.identity().index.next(), CHUNK_BYTES as u64)?;
+        entries.retain(|entry| entry.id.index <= applied.index);
+        if entries.is_empty() {
+            return Err(RebuildError::NotLogged(applied));
+        }
+        staging.apply(&entries)?;
+    }
+    Ok(staging.seal_as_copy()?)
+}
