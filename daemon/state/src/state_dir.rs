@@ -142,7 +142,7 @@ impl StateDir {
         }
     }
 
-    /// Whether a database was recorded as differing. Only the length of the record counts, so no flipped bit can hide it.
+    /// Whether a database was recorded as differing. Only the record's length counts, which no flipped bit changes.
     pub(crate) fn is_marked_differing(&self, number: u64) -> io::Result<bool> {
         match self.files.open(&self.damage_mark(number)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -16,6 +16,9 @@ use crate::apply::CHUNK_BYTES;
 /// Views are kept for this long after a member's last request, because they keep replaced tables on the disk.
 const KEEP_TIME: Duration = Duration::from_secs(10);
 
+/// A damaged member asks several times within this.
+const ASKS_WITHIN: Duration = Duration::from_secs(1);
+
 /// The views that other members need. There are none while no member is damaged.
 #[derive(Debug, Default)]
 pub(in crate::shell) struct Lending {
@@ -29,6 +32,11 @@ impl Lending {
     /// The state has reached the index of a comparison.
     pub(super) fn offer(&mut self, view: &View) {
         self.latest = (!self.borrowers.is_empty()).then(|| view.clone());
+    }
+
+    /// Whether a member is rebuilding its own state, and so has none to send.
+    pub(super) fn is_damaged(&self, member: NodeId) -> bool {
+        self.borrowers.get(&member).is_some_and(|(asked, _)| asked.elapsed() < ASKS_WITHIN)
     }
 
     pub(super) fn expire(&mut self) {

@@ -184,8 +184,11 @@ impl Owner {
 
     /// Whether no snapshot is to be expected.
     fn is_left_alone(&self) -> bool {
-        let has_source = self.replica.status().leader.is_some_and(|leader| leader != self.node.id);
-        self.repair.waiting_since.elapsed() >= if has_source { SNAPSHOT_TIMEOUT } else { LEADER_TIMEOUT }
+        let waited = self.repair.waiting_since.elapsed();
+        match self.replica.status().leader.filter(|&leader| leader != self.node.id) {
+            Some(leader) => self.lending.is_damaged(leader) || waited >= SNAPSHOT_TIMEOUT,
+            None => waited >= LEADER_TIMEOUT,
+        }
     }
 
     /// A member of an earlier release lends no rows, so only its snapshot helps. A sole voter needs nobody.
@@ -212,7 +215,10 @@ impl Owner {
                 return self.state_damaged(database, error.to_string());
             }
             Checked::Reread(Err(error)) => return self.still_unreadable(&error.to_string()),
-            Checked::Incomplete => return self.repair.waiting_since = Instant::now(),
+            Checked::Incomplete => {
+                self.repair.due = Instant::now() + MIN_RETRY_PAUSE;
+                return;
+            }
             Checked::Differs => return self.distrust_state(),
             Checked::Damaged(what) => self.state_damaged(database, what),
             Checked::Intact => {}
