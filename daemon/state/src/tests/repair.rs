@@ -135,7 +135,7 @@ fn a_damaged_index_fails_no_key() {
     for path in table_files(&state) {
         flip(&path, fs::metadata(&path).expect("a table").len() - 1);
     }
-    assert_eq!(failing_keys(&state), []);
+    assert_eq!(failing_keys(&state), [0_usize; 0]);
     assert!(state.find_damage().expect("it can be read").is_some());
 }
 
