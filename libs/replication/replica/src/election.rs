@@ -41,6 +41,10 @@ const ABSTENTION: Duration = Duration::from_secs(2);
 /// A voter also abstains for this long after it has stepped down for a fault of its disk.
 const DISK_FAULT_LIFETIME: Duration = Duration::from_secs(10);
 
+/// An external election gets one step before it is announced, and then one for each turn. They are this many
+/// times shorter than the patience.
+const STEPS_PER_PATIENCE: u32 = 3;
+
 /// Tracks which members are leaderless.
 #[derive(Debug, Default)]
 pub(crate) struct Candidacy {
@@ -72,19 +76,19 @@ impl Candidacy {
         self.others.insert(from, (last, core.now));
     }
 
-    /// Watches an external election. Most take less than the first half of the patience, and cause no message.
+    /// Watches an external election. Most end within the first step, and so cause no message.
     pub(crate) fn watch<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) {
-        let (now, half) = (core.now, core.settings.patience / 2);
+        let (now, step) = (core.now, core.settings.patience / STEPS_PER_PATIENCE);
         self.waiting = is_leaderless.then(|| self.waiting.unwrap_or(now));
         // A voter whose own sync is pending could do no better than a nominee that waits for one.
         let is_due =
-            self.waiting.is_some_and(|since| now.since(since) >= half) && core.syncs.waiting(now) < half;
+            self.waiting.is_some_and(|since| now.since(since) >= step) && core.syncs.waiting(now) < step;
         let reaches_quorum = |core: &Core<M>| {
             core.configuration().is_quorum(|voter| voter == core.me || core.links.contains(&voter))
         };
         let rank =
             self.rank(core, mutant!(NomineeAwaited => false, else is_due)).filter(|_| reaches_quorum(core));
-        self.turn = rank.map(|better| (half + core.syncs.append_allowance(now)) * (better + 1));
+        self.turn = rank.map(|better| (step + core.syncs.append_allowance(now)) * (better + 1));
     }
 
     /// Announces that this member is leaderless, if it is. If a quorum is, returns how many of those voters precede

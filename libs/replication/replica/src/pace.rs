@@ -55,7 +55,9 @@ impl Pace {
             comparison.follow_others(goal.get(), have_reached);
             let others = mutant!(LeaderJudgedAlone => Duration::ZERO, else comparison.others);
             let waited = comparison.own.elapsed();
-            if waited >= patience.saturating_add(others * TOLERATED_RATIO + allowance) {
+            // Their time may have been an outage, which says nothing about the work.
+            let tolerated = (others * TOLERATED_RATIO).min(others + core.settings.sync_stall);
+            if waited >= patience.saturating_add(tolerated + allowance) {
                 *comparison = Comparison::default();
                 overdue = overdue.or(Some((stage, waited)));
             }

@@ -111,7 +111,8 @@ impl Cluster {
     /// Time passes in short ticks, and all nodes do everything there is to do, except that one kind of work hangs at
     /// the `sick` ones. Reports the first of equal notices, and then the stalls and turns.
     pub(crate) fn wait_without(&mut self, time: Duration, hung: &str, sick: &[NodeId]) {
-        let work: [(&str, fn(&mut Self, NodeId)); 3] =
+        type Work = fn(&mut Cluster, NodeId);
+        let work: [(&str, Work); 3] =
             [("syncs", Self::persist), ("applies", Self::apply), ("work", Self::work)];
         let (mut seen, mut lines) = (Vec::new(), Vec::new());
         for passed in (50..=time.as_millis()).step_by(50) {
