@@ -3,8 +3,8 @@
 //! A new name is durable only once its directory is synced. Logs and tables do that through their own file
 //! systems, into which tests inject faults.
 
-mod descriptors;
 pub mod checksum;
+mod descriptors;
 mod directory;
 mod file;
 mod locked;

@@ -6,8 +6,8 @@ use quorumkv_driver::Driver;
 use quorumkv_links::handshake::{MAX_PEER_CONNECTIONS, PeerListener};
 use quorumkv_links::{AddressBook, Dialer, Peers, ReplicaHost, Routes, Tasks};
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_server::listener::SocketBudget;
 use quorumkv_replica::{Input, PersistId, Timestamp};
+use quorumkv_server::listener::SocketBudget;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
