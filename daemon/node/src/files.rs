@@ -6,6 +6,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use quorumkv_mutants::mutant;
 use quorumkv_server::listener::SocketBudget;
 use quorumkv_server::open_files::file_limit;
 
@@ -47,7 +48,8 @@ impl Shares {
 
 /// The budget of all ports, if clients may have `max_connections`.
 pub(crate) fn sockets(max_connections: usize) -> Arc<SocketBudget> {
-    SocketBudget::new(max_connections + NODES + Shares::of(file_limit(), 0).handshakes)
+    let others = NODES + Shares::of(file_limit(), 0).handshakes;
+    SocketBudget::new(max_connections + mutant!(SocketsUnbounded => file_limit(), else others))
 }
 
 /// How many clients may be connected: as many as the settings say, or fewer if there are too few files. The log

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::Failure;
 use quorumkv_protocol::mutation::Entry;
 use quorumkv_protocol::{ClientId, RequestId};
@@ -65,7 +66,7 @@ impl OpenCalls {
         }
         for entry in entries {
             if let Some((completion, version)) = entry.completion().zip(entry.version())
-                && completion.request.client == self.client
+                && mutant!(ForeignEntryAnswersCall => true, else completion.request.client == self.client)
                 && let Some(slot) = slots.get(completion.request.sequence)
             {
                 slot.answer(|| Ok(Done { version, outcome: completion.outcome }));

@@ -11,6 +11,7 @@ use kvd_election::{Coordinator, Starts};
 use quorumkv_links::starts::{
     COUNT_INTERVAL, MAX_START_DELAY, MAX_STOP_DELAY, StartVerdict, StartsFile, copies_block_quorum,
 };
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{ClusterId, Epoch, NodeId};
 use tokio::task::spawn_blocking;
@@ -115,6 +116,7 @@ impl StartCounter {
 
     /// Whether this voter has no quorum without older copies, and has not been marked for that.
     async fn needs_copies(&self) -> bool {
+        mutant!(CopiesNeverElect => return false);
         let members = self.configuration().await;
         let voters = || members.voters.iter().map(|voter| voter.node);
         let starts = join_all(voters().map(|voter| self.known(voter))).await;
@@ -125,7 +127,7 @@ impl StartCounter {
     /// Compares the directory with what ZooKeeper knows.
     async fn judge(&self) -> StartVerdict {
         let (known, needs_copies) = tokio::join!(self.known(self.node), self.needs_copies());
-        match known.judge(self.ours()) {
+        match known.judge(mutant!(OlderCopyContinues => known.count, else self.ours())) {
             StartVerdict::Latest(count) if needs_copies => StartVerdict::OnlyCopies(count),
             verdict => verdict,
         }

@@ -93,6 +93,12 @@ impl Mutant {
         self as usize >= Self::SequencesNotRestored as usize && self.is_simulated()
     }
 
+    /// Whether it is in the shell of kvd, which only whole nodes run.
+    #[must_use]
+    pub const fn concerns_whole_nodes(self) -> bool {
+        self as usize >= Self::ForeignEntryAnswersCall as usize && !self.concerns_store()
+    }
+
     /// Whether it is in the store of kvd.
     #[must_use]
     pub const fn concerns_store(self) -> bool {

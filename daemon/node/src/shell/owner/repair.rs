@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kvd_state::{Cause, Scrub, Scrubbed, State, View};
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_protocol::hello::ROW_REPAIR;
 use quorumkv_protocol::peer::{PeerEnvelope, PeerMessage};
@@ -131,7 +132,7 @@ impl Repair {
 
 impl Owner {
     pub(super) fn tick_repair(&mut self) {
-        if Instant::now() < self.repair.due {
+        if mutant!(DamagedMembersWait => true, else Instant::now() < self.repair.due) {
             return;
         }
         self.repair.due = Instant::now() + INTERVAL;
