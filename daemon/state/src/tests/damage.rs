@@ -134,6 +134,10 @@ fn a_scrub_continues_where_it_was_and_restarts() {
     assert!(matches!(pass(), (_, Scrubbed::Damaged(_))));
     flip(&last, 100);
     assert!(matches!(pass(), (_, Scrubbed::Intact)));
+    assert!(
+        matches!(pass(), (_, Scrubbed::Intact)),
+        "this pass finds that table intact, so merges take it again"
+    );
     // Tables that are merged with others during a pass are gone, and no damage.
     assert_eq!(scrub.step(1).expect("it can be read"), Scrubbed::Continues);
     state.apply(&entries(3001..=6000)).expect("apply");

@@ -17,6 +17,8 @@ fn read_sample(database: &Database) -> Result<()> {
     assert_eq!(*snapshot.value(address.expect("a row"), Access::CACHED)?, [b'v'; 100]);
     // Only cleaning reads the released value and its list.
     while database.maintain(NO_GARBAGE, &mut |_| true)? != Step::Done {}
+    // Reads do without a damaged index or filter, and cleaning goes around its table.
+    scrub(database)?;
     assert_eq!(database.snapshot().usage().garbage_bytes, 0);
     Ok(())
 }
@@ -48,11 +50,10 @@ fn reads_and_scrubs_find_every_flipped_bit_truncation_and_missing_file() {
     assert_eq!(fixture.files.names(), ["1.table", "2.table", "MANIFEST"]);
     for name in fixture.files.names() {
         let is_found = || {
-            let results =
-                [scrub(&fixture.database), fixture.open().and_then(|database| read_sample(&database))];
-            results
-                .iter()
-                .all(|result| matches!(result, Err(Error::Damaged { path, .. }) if path.ends_with(&name)))
+            let is_damage = |result: &Result<()>| matches!(result, Err(Error::Damaged { path, .. }) if path.ends_with(&name));
+            // Without an error, all data was right. A merge may have replaced a table with a damaged filter.
+            let read = fixture.open().and_then(|database| read_sample(&database));
+            is_damage(&scrub(&fixture.database)) && (is_damage(&read) || (read.is_ok() && name != "MANIFEST"))
         };
         let mut content = fixture.files.get(&name);
         for at in 0..content.len() {
