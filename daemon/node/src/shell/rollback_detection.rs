@@ -13,7 +13,7 @@ use quorumkv_links::starts::{
 };
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::membership::Configuration;
-use quorumkv_protocol::{ClusterId, Epoch, NodeId};
+use quorumkv_protocol::{ClusterId, Epoch, NodeId, Request, Response};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -194,7 +194,7 @@ impl StartCounter {
             if let Some(address) = self.runs_at(node, &members).await {
                 return DirectoryCheck::RunsAt(address);
             }
-            if self.others_lead(node, &members).await {
+            if self.others_can_restore(node, &members).await {
                 return DirectoryCheck::Outdated(what);
             }
             if self.all_are_marked(&members).await {
@@ -221,6 +221,19 @@ impl StartCounter {
         let voters = || members.members.iter().filter(|member| member.votes);
         let others = voters().filter(|member| member.live && member.member.node != self.node).count();
         others > voters().count() / 2
+    }
+
+    /// Like [`Self::others_lead`], but each voter of that quorum has to answer itself. A leader may not have noticed yet
+    /// that its followers are gone, and a copy that it cannot replace must keep its vote.
+    async fn others_can_restore(&self, node: &Node, members: &Configuration) -> bool {
+        let Ok((members, _)) = rejoin::ask_members(node, self.cluster, members).await else { return false };
+        let voters = || members.members.iter().filter(|member| member.votes);
+        let others = voters().filter(|member| member.live && member.member.node != self.node);
+        let asked =
+            others.map(|other| rejoin::ask(node, self.cluster, &other.member.address, Request::Members));
+        let answers = join_all(asked).await;
+        answers.iter().filter(|answer| matches!(answer, Ok(Response::Members(_)))).count()
+            > voters().count() / 2
     }
 
     /// The members according to ZooKeeper, because an older directory may know others.

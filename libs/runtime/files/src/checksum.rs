@@ -156,8 +156,14 @@ fn digits(before: &[u8], after: &[u8]) -> [u8; DIGITS] {
 mod tests {
     use super::*;
 
-    const CONTENTS: [&[u8]; 6] =
-        [b"", b"17\n", b"{}", b"{\n  \"node\": \"01c3\"\n}\n", b"{\"charters\":{}}", b"https://checksum:1\n"];
+    const CONTENTS: [&[u8]; 6] = [
+        b"",
+        b"17\n",
+        b"{}",
+        b"{\n  \"node\": \"01c3\"\n}\n",
+        b"{\"charters\":{}}",
+        b"https://checksum.example:2380\n",
+    ];
 
     fn check(bytes: &[u8]) -> Option<(Vec<u8>, Condition)> {
         read_with(|| Ok(bytes.to_vec())).ok().map(|checked| (checked.content, checked.condition))

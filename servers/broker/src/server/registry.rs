@@ -48,6 +48,9 @@ pub trait Host {
     /// A monotonic time.
     fn now(&self) -> Timestamp;
 
+    /// Whether the registrations of brokers that were killed before this start have expired.
+    fn has_outlived_sessions(&self) -> bool;
+
     /// A random id for a new cluster.
     fn new_cluster(&self) -> ClusterId;
 }
@@ -339,6 +342,10 @@ impl<H: Host> Registry<H> {
             (StartVerdict::Older(count), Some((record, _))) => {
                 records.store_starts(self.node, Starts { count, with_copy: true }).await?;
                 let standing = records.census(record).await?.standing_of_copy(self.node);
+                // A copy that nobody can replace must keep its vote.
+                if standing == Standing::Replaceable && !self.host.has_outlived_sessions() {
+                    return Ok(Standing::OlderCopy);
+                }
                 if standing == Standing::OnlyCopies {
                     tracing::warn!("{RESUMING}");
                     self.store(records, Starts { count: count.saturating_add(1), with_copy: true }).await?;

@@ -24,6 +24,9 @@ const ZOOKEEPER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping broker waits for its session to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How late ZooKeeper may expire a session: its usual tick.
+const EXPIRY_DELAY: Duration = Duration::from_secs(2);
+
 /// The machine of this broker.
 #[derive(Debug)]
 pub(super) struct LocalHost {
@@ -53,6 +56,10 @@ impl Host for LocalHost {
 
     fn now(&self) -> Timestamp {
         Timestamp::ZERO + self.origin.elapsed()
+    }
+
+    fn has_outlived_sessions(&self) -> bool {
+        self.origin.elapsed() >= SESSION_TIMEOUT + EXPIRY_DELAY
     }
 
     fn new_cluster(&self) -> ClusterId {

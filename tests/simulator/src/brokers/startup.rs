@@ -104,6 +104,10 @@ impl Host for Machine {
         Timestamp::from_micros(self.zookeeper.now.get())
     }
 
+    fn has_outlived_sessions(&self) -> bool {
+        true
+    }
+
     fn new_cluster(&self) -> ClusterId {
         self.cluster
     }

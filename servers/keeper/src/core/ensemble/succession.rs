@@ -172,11 +172,22 @@ impl Situation {
             Verdict::Refuse(Obstacle::NeedsList)
         } else if !is_rescued
             && self.fellows(survey).any(|(at, it)| self.is_listed(at) && it.status.has_leader)
+            && (is_removed || self.do_others_suffice(survey))
         {
             Verdict::Rejoin
         } else {
             Verdict::Wait(if is_older_copy { Obstacle::OlderCopy } else { Obstacle::Retired })
         })
+    }
+
+    /// Whether a majority answers without older copies. A leader may not have noticed yet that its followers are gone,
+    /// and a copy that it cannot replace must keep its vote.
+    fn do_others_suffice(&self, survey: &Survey) -> bool {
+        let listed = self.list.iter().flat_map(|list| list.servers.0.values()).filter(|it| !it.is_observer);
+        // Either may be outdated.
+        let voters = listed.count().min(self.members.voters.len());
+        let is_voter = |it: &Answer| !self.members.is_learner(it.introduction.node);
+        self.fellows(survey).filter(|(_, it)| is_voter(it)).count() > voters / 2
     }
 
     /// A server that was started alone stops when it learns that it lacks writes. If it has taken none of its
