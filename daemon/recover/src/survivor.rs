@@ -161,6 +161,7 @@ impl Survivor {
         let state = open_state(&data_dir.state())?;
         let damage = state.find_damage().unwrap_or_else(|error| Some(error.to_string()));
         let (has_bad_blocks, is_marked) = (damage.is_some(), state.is_marked_damaged());
+        let may_differ = state.is_marked_differing().unwrap_or(true);
         let applied = state.applied();
         let mut survivor = Self {
             path: path.to_owned(),
@@ -177,7 +178,7 @@ impl Survivor {
             is_older_copy: data_dir.is_older_copy(),
             state_doubt: damage.or_else(|| is_marked.then(|| "its node had found that".to_owned())),
             has_bad_blocks,
-            is_trusted: has_bad_blocks || !is_marked,
+            is_trusted: !may_differ && (has_bad_blocks || !is_marked),
             log: None,
             written: last_written(&data_dir.log(), &path.join("node.json")),
             unapplied: Vec::new(),
