@@ -52,6 +52,8 @@ pub(crate) struct Cluster<'a> {
     pub(crate) story: Vec<String>,
     /// Whether stored data is gone for good, so that some keys cannot be read.
     pub(crate) has_lost_keys: bool,
+    /// Whether a link refuses new connections.
+    pub(crate) has_closed_links: bool,
     shape: Shape,
     options: &'a Options,
     workload: Option<ProcessId>,
@@ -108,6 +110,7 @@ impl<'a> Cluster<'a> {
             leader: 0,
             story: Vec::new(),
             has_lost_keys: false,
+            has_closed_links: false,
             workload: None,
             ends: BTreeMap::new(),
             kernel,

@@ -124,10 +124,15 @@ fn sicken_minority(
         cluster.inject(node, &fault, &mut links)?;
         // Some faults show only at a start, or on new connections.
         if matches!(fault, Fault::Disk(_) | Fault::Links(_, _, LinkFault::NoDial)) && cluster.random.bool() {
-            let restarted = if matches!(fault, Fault::Disk(_)) { node } else { healthy[0] };
-            cluster.tell(format!("node {restarted} restarts"));
-            cluster.kill(restarted);
-            cluster.start(restarted)?;
+            let restarted = match fault {
+                Fault::Disk(_) => &[node],
+                _ => &healthy[..cluster.random.usize(1..=healthy.len())],
+            };
+            cluster.tell(format!("{restarted:?} restart"));
+            for &node in restarted {
+                cluster.kill(node);
+                cluster.start(node)?;
+            }
         }
     }
     cluster.demand_writes(healthy, time)
@@ -200,7 +205,7 @@ fn forget(cluster: &mut Cluster<'_>) -> Result<()> {
 fn roll(cluster: &mut Cluster<'_>) -> Result<()> {
     let delay = Duration::from_millis(pick(&mut cluster.random, &[0, 50, 200]));
     cluster.tell(format!("each disk is replaced in turn, and syncs take {delay:?}"));
-    set_all_disks(cluster, Operation::Sync, Effect::Slow(delay));
+    set_all_disks(cluster, "data", Operation::Sync, Effect::Slow(delay));
     for node in victims(cluster) {
         cluster.empty(node)?;
         cluster.start(node)?;
@@ -213,7 +218,7 @@ fn roll(cluster: &mut Cluster<'_>) -> Result<()> {
 
 fn fail_reads(cluster: &mut Cluster<'_>) -> Result<()> {
     cluster.tell("reads fail at all members".to_owned());
-    set_all_disks(cluster, Operation::Read, Effect::Fail);
+    set_all_disks(cluster, "data", Operation::Read, Effect::Fail);
     cluster.nodes.iter_mut().for_each(|node| node.may_exit = true);
     for _ in 0..cluster.random.u8(1..=2) {
         cluster.run_for_up_to(2 * HOLD)?;
@@ -224,8 +229,9 @@ fn fail_reads(cluster: &mut Cluster<'_>) -> Result<()> {
 }
 
 fn slow_disks(cluster: &mut Cluster<'_>) -> Result<Duration> {
-    cluster.tell(format!("each sync takes {SLOW_SYNC:?}"));
-    set_all_disks(cluster, Operation::Sync, Effect::Slow(SLOW_SYNC));
+    cluster.tell(format!("each sync of a log takes {SLOW_SYNC:?}"));
+    // A state with a write buffer as small as here could not keep up at all.
+    set_all_disks(cluster, "data/log", Operation::Sync, Effect::Slow(SLOW_SYNC));
     let lease = cluster.start_client("lease")?;
     let pause = cluster.demand_writes(&cluster.all(), LEASE_TTL)?;
     // The grant, the put, the expiry and the reads each wait for up to two commits of two syncs.
@@ -279,9 +285,9 @@ fn put_copies_back(cluster: &mut Cluster<'_>) -> Result<()> {
     Ok(())
 }
 
-fn set_all_disks(cluster: &mut Cluster<'_>, operation: Operation, effect: Effect) {
+fn set_all_disks(cluster: &mut Cluster<'_>, prefix: &str, operation: Operation, effect: Effect) {
     for node in &cluster.nodes {
-        let fault = DiskFault { prefix: "data".to_owned(), operation: Some(operation), effect };
+        let fault = DiskFault { prefix: prefix.to_owned(), operation: Some(operation), effect };
         cluster.kernel.set_disk_faults(node.host, vec![fault]);
     }
 }

@@ -115,6 +115,7 @@ impl Cluster<'_> {
                     links.extend((direction != Direction::Out).then_some((other, host, fault)));
                 }
                 self.kernel.set_link_faults(links.clone());
+                self.has_closed_links |= fault == LinkFault::NoDial;
             }
         }
         Ok(())
@@ -130,6 +131,7 @@ impl Cluster<'_> {
     pub(crate) fn heal(&mut self) -> Result<()> {
         self.tell("heal".to_owned());
         self.kernel.set_link_faults(Vec::new());
+        self.has_closed_links = false;
         self.kernel.close_connections(self.leaker);
         for node in self.all() {
             let host = self.nodes[node].host;

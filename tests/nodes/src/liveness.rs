@@ -72,18 +72,23 @@ impl Cluster<'_> {
     /// Requires that these members serve writes for some time, and until each has served one after it. Returns the
     /// longest pause.
     pub(crate) fn demand_writes(&mut self, members: &[usize], time: Duration) -> Result<Duration> {
+        // A member that cannot exchange connections with the leader may fail its health check instead, while the
+        // leader serves a majority.
+        let (members, needed) = match self.has_closed_links {
+            true => (self.all(), self.nodes.len() / 2 + 1),
+            false => (members.to_vec(), members.len()),
+        };
         let (began, mut longest) = (self.kernel.now(), Duration::ZERO);
         self.run_until(Duration::MAX / 2, "the members serve", |cluster| {
-            for &node in members {
-                let pause = cluster.kernel.now() - cluster.probes.0[node].write.max(began);
-                ensure!(
-                    pause < MAX_PAUSE,
-                    "node {node} of a healthy majority has served no write for {MAX_PAUSE:?}"
-                );
-                longest = longest.max(pause);
-            }
-            let end = began + time;
-            Ok(cluster.kernel.now() > end && members.iter().all(|&node| cluster.probes.0[node].write > end))
+            let mut writes = Vec::from_iter(members.iter().map(|&node| (cluster.probes.0[node].write, node)));
+            writes.sort_unstable();
+            let (last, node) = writes[writes.len() - needed];
+            longest = longest.max(cluster.kernel.now() - last.max(began));
+            ensure!(
+                longest < MAX_PAUSE,
+                "node {node} of a healthy majority has served no write for {MAX_PAUSE:?}"
+            );
+            Ok(last > began + time)
         })?;
         Ok(longest)
     }

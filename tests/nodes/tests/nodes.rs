@@ -79,3 +79,13 @@ fn is_found(bug: &str, episode: &str, verdict: &str) {
     let seed = failure.split([' ', ':']).nth(1).expect("the line begins with its seed");
     passes(&format!("--only {episode} {seed}"));
 }
+
+bugs! {
+    foreign_entry_answers_call "links" "histories",
+    retry_gets_new_id "links" "histories",
+    events_precede_finished_syncs "disk" "histories",
+    older_copy_continues "amnesia" "",
+    copies_never_elect "copies" "is ready",
+    damaged_members_wait "damage-everywhere" "",
+    sockets_unbounded "leak" "",
+}
