@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumkv_etcd::login::Peer;
 use quorumkv_etcd::status::{Code, Status};
 use quorumkv_secure::{AcceptError, Login, Mode, PLAIN_REFUSED, Stream, alpn};
-use quorumkv_server::listener::set_write_timeout;
+use quorumkv_server::listener::{PendingHandshake, set_write_timeout};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
@@ -56,15 +56,18 @@ pub(super) async fn accept(
 }
 
 /// Counts a connection for as long as it is polled. It resolves if the connection has to make way, because it has
-/// not logged in where it must, and returns whether another one waits for its descriptor.
+/// not logged in where it must, and returns whether another one waits for its descriptor. A required login is
+/// part of the `handshake`, so that a storm of clients queues instead of evicting those whose passwords are checked.
 pub(super) async fn overstayed(
     node: &Node,
     endpoint: &Endpoint,
     peer: &Peer,
     is_tls: bool,
+    handshake: PendingHandshake,
     evicted: impl Future<Output = ()>,
 ) -> bool {
     if !is_tls && endpoint.tls == Mode::Require {
+        drop(handshake);
         return tokio::select! {
             () = evicted => true,
             () = sleep(REFUSAL_TIMEOUT) => false,
@@ -78,8 +81,9 @@ pub(super) async fn overstayed(
             () = evicted => return true,
             () = sleep(LOGIN_TIMEOUT) => return false,
         }
+        drop(handshake);
     } else {
-        drop(evicted);
+        drop((handshake, evicted));
         peer.logged_in().await;
     }
     drop(anonymous);

@@ -235,7 +235,6 @@ impl Port {
         let (node, pending) = (&self.node, eviction.handshake());
         let mut evicted = Box::pin(eviction.evicted());
         let accept = async {
-            let pending = pending;
             // A silent connection takes no client's slot.
             timeout(SILENCE_TIMEOUT, pending.begin(&stream)).await.ok()?.then_some(())?;
             let slot = node.limits.connections.try_acquire().ok();
@@ -255,6 +254,7 @@ impl Port {
         };
         let Some(((stream, peer), slot)) = accepted else { return };
         let Some(_slot) = slot else {
+            drop(pending);
             // Boxed, because its future would enlarge that of every connection.
             return tokio::select! {
                 () = Box::pin(self.server.serve_excess(stream, peer, &self.closing)) => {}
@@ -262,7 +262,8 @@ impl Port {
             };
         };
         let _counted = node.metrics.connected("etcd");
-        let mut overstayed = pin!(handshake::overstayed(node, &endpoint, &peer, stream.is_tls(), evicted));
+        let mut overstayed =
+            pin!(handshake::overstayed(node, &endpoint, &peer, stream.is_tls(), pending, evicted));
         let (awaited, go_away) = (node.forwarded.token(), CancellationToken::new());
         let mut served = pin!(self.server.serve_connection(stream, Arc::clone(&peer), &go_away));
         tokio::select! {
