@@ -4,7 +4,6 @@ mod clients;
 mod commit_times;
 mod forwarder;
 mod keepalive;
-mod leader_check;
 mod login;
 mod operation;
 mod origin;
@@ -13,6 +12,5 @@ mod server;
 
 pub(crate) use clients::{CUT_OFF, Clients, LocalClient};
 pub(crate) use forwarder::{Forwarder, mark_uncertain, run as run_forwarder};
-pub(crate) use leader_check::check_leader;
 pub(crate) use queries::{Replay, blocking_slot};
 pub(crate) use server::listen;

@@ -190,7 +190,11 @@ impl Node {
         self.load.set_leads(status.role == NodeRole::Leader);
         self.topology.publish(&status);
         let has_more = status.applied < status.last.index || status.lag > 0;
-        self.write_path.publish(status.applied, has_more, Instant::now());
+        let seen = Instant::now();
+        self.write_path.publish(status.applied, has_more, seen);
+        if status.role == NodeRole::Leader {
+            self.write_path.leader_answered(seen);
+        }
         self.health.publish(status, now);
     }
 

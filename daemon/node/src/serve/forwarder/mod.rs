@@ -4,6 +4,9 @@
 //! the connection to it breaks, all pending requests are resent to the next leader. Request ids make that
 //! idempotent. If this node cannot reach the leader, it soon redirects its clients, because other nodes may
 //! reach it. The replica learns of that too, and a leader that a quorum cannot reach is replaced.
+//!
+//! Lease queries have a connection of their own. The leader reads a limited number of unanswered requests from each
+//! connection, and would not know of a renewal that waits behind more writes than that.
 
 mod forward;
 #[cfg(test)]
@@ -28,7 +31,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use forward::{MIN_REDIRECT_TIME, mark_uncertain};
 
-use crate::shared::{LeaderCall, Leadership, Node};
+use crate::shared::{LeaderCall, LeaderOperation, Leadership, Node};
 use forward::{Forward, LEADER_TIMEOUT};
 
 /// The maximum number of requests that wait here. Beyond it, they are refused as `overloaded`.
@@ -54,20 +57,33 @@ const PROBE_CORRELATION: u64 = 0;
 /// Accepts requests for the leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarder {
-    queue: Sender<Forward>,
+    writes: Sender<Forward>,
+    leases: Sender<Forward>,
     unanswered: TaskTracker,
 }
 
+/// The requests that [`run`] has not taken yet.
+#[derive(Debug)]
+pub(crate) struct Queues {
+    writes: Receiver<Forward>,
+    leases: Receiver<Forward>,
+}
+
 impl Forwarder {
-    /// A forwarder, and the queue that [`run`] serves. Each call counts among the `unanswered` while it waits.
-    pub(crate) fn new(unanswered: TaskTracker) -> (Self, Receiver<Forward>) {
-        let (queue, forwards) = channel(QUEUED_REQUESTS);
-        (Self { queue, unanswered }, forwards)
+    /// A forwarder, and its queues. Each call counts among the `unanswered` while it waits.
+    pub(crate) fn new(unanswered: TaskTracker) -> (Self, Queues) {
+        let (writes, leases) = (channel(QUEUED_REQUESTS), channel(QUEUED_REQUESTS));
+        (
+            Self { writes: writes.0, leases: leases.0, unanswered },
+            Queues { writes: writes.1, leases: leases.1 },
+        )
     }
 
     /// Forwards a request.
     pub(crate) fn forward(&self, call: LeaderCall) {
-        if let Err(refused) = self.queue.try_send(Forward::new(call, &self.unanswered)) {
+        let queue =
+            if matches!(call.operation, LeaderOperation::Lease(_)) { &self.leases } else { &self.writes };
+        if let Err(refused) = queue.try_send(Forward::new(call, &self.unanswered)) {
             refused.into_inner().refuse();
         }
     }
@@ -102,6 +118,8 @@ impl<'a> Link<'a> {
 struct Pending {
     node: Arc<Node>,
     queue: Receiver<Forward>,
+    /// Whether these are the writes. Only their connection decides about health, and about the leader.
+    are_writes: bool,
     leadership: watch::Receiver<Leadership>,
     forwards: BTreeMap<u64, Forward>,
     next: u64,
@@ -113,16 +131,29 @@ struct Pending {
     probed: Option<Instant>,
 }
 
-/// Forwards the requests in `queue` until the node exits.
-pub(crate) async fn run(node: Arc<Node>, queue: Receiver<Forward>) {
+/// Forwards the requests in the `queues` until the node exits.
+pub(crate) async fn run(node: Arc<Node>, queues: Queues) {
     let leadership = node.topology.watch_leadership();
-    Pending::new(node, queue, leadership).run().await;
+    serve(node, queues, leadership).await;
+}
+
+async fn serve(node: Arc<Node>, queues: Queues, leadership: watch::Receiver<Leadership>) {
+    let writes = Pending::new(Arc::clone(&node), queues.writes, leadership.clone());
+    let mut leases = Pending { are_writes: false, ..Pending::new(node, queues.leases, leadership) };
+    let leases = async {
+        // A cluster without leases needs no second connection.
+        if let Some(first) = leases.queue.recv().await {
+            leases.add(first);
+            leases.run().await;
+        }
+    };
+    tokio::join!(writes.run(), leases);
 }
 
 impl Pending {
     fn new(node: Arc<Node>, queue: Receiver<Forward>, leadership: watch::Receiver<Leadership>) -> Self {
         let (forwards, heard) = (BTreeMap::new(), Instant::now());
-        Self { node, queue, leadership, forwards, next: 0, lost: None, heard, probed: None }
+        Self { node, queue, are_writes: true, leadership, forwards, next: 0, lost: None, heard, probed: None }
     }
 
     async fn run(mut self) {
@@ -134,11 +165,17 @@ impl Pending {
         self.forwards.insert(self.next, forward);
     }
 
+    fn set_dialing(&self, is_dialing: bool) {
+        if self.are_writes {
+            self.node.topology.set_dialing_leader(is_dialing);
+        }
+    }
+
     /// Serves the current leader until there is another.
     async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
         let leader = self.leadership.borrow_and_update().clone();
         self.lost = None;
-        self.node.topology.set_dialing_leader(false);
+        self.set_dialing(false);
         match leader {
             Leadership::Leading => self.take_over().await,
             Leadership::Unknown => self.wait_for(std::future::pending::<()>()).await.map(|_| ()),
@@ -155,13 +192,13 @@ impl Pending {
         let started = *self.lost.get_or_insert_with(Instant::now);
         let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id });
         let dialer = self.node.dialer.clone();
-        self.node.topology.set_dialing_leader(true);
+        self.set_dialing(true);
         let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
             Some(Err(error)) => error,
             Some(Ok((reader, writer, welcome))) => {
                 self.lost = None;
-                self.node.topology.set_dialing_leader(false);
+                self.set_dialing(false);
                 let link = Link::new(leader, welcome.version, reader, writer);
                 let Err(error) = self.serve_connection(link).await else {
                     return Ok(false);
@@ -327,6 +364,9 @@ impl Pending {
             return Err(ConnectionError::Refused(message.clone()));
         }
         self.on_sign_of_life();
+        if self.are_writes {
+            self.node.write_path.leader_answered(self.heard);
+        }
         if let Some(forward) = self.forwards.remove(&response.correlation) {
             forward.answer(response.body, leader, &self.node);
         }

@@ -1,10 +1,12 @@
 //! The forwarder in front of a leader that has stopped reading or answering.
 
 use bytes::Bytes;
+use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Write;
 use quorumkv_protocol::command::{Command, CommandRequest};
 use quorumkv_protocol::hello::{HelloReply, VERSIONS, Welcome};
-use quorumkv_protocol::{ClientId, Epoch, NodeId, RequestId, Version};
+use quorumkv_protocol::lease::LeaseQuery;
+use quorumkv_protocol::{ClientId, Epoch, LeaseId, NodeId, RequestId, Version};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -12,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 use crate::shared::replies::failure;
-use crate::shared::{Arrival, LeaderOperation, ReplyTo, for_tests};
+use crate::shared::{Arrival, ReplyTo, for_tests};
 
 /// More than the buffers of a connection hold.
 const PUTS: usize = 128;
@@ -24,7 +26,9 @@ const PATIENT: Duration = Duration::from_hours(1);
 struct Blocked {
     forwarder: Forwarder,
     responses: Vec<oneshot::Receiver<Response>>,
-    /// The leader's side of the connection. The leader accepts no second one.
+    /// The leader accepts a second connection only if a test does.
+    listener: TcpListener,
+    /// The leader's side of the connection.
     reader: Reader,
     writer: Writer,
     first: u64,
@@ -39,16 +43,17 @@ impl Blocked {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         let (leadership, watched) = watch::channel(Leadership::Following { epoch: Epoch::ZERO, address });
-        let (forwarder, queue) = Forwarder::new(TaskTracker::new());
+        let (forwarder, queues) = Forwarder::new(TaskTracker::new());
         let value = Bytes::from(vec![7; 1 << 20]);
         let responses = (0..PUTS).map(|_| put(&forwarder, value.clone(), PATIENT)).collect();
-        let task = tokio::spawn(Pending::new(for_tests::node(directory.path()), queue, watched).run());
+        let task = tokio::spawn(serve(for_tests::node(directory.path()), queues, watched));
 
         let (mut reader, writer) = welcome(&listener).await;
         let first: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
         Self {
             forwarder,
             responses,
+            listener,
             reader,
             writer,
             first: first.correlation,
@@ -95,7 +100,7 @@ fn put(forwarder: &Forwarder, value: Bytes, timeout: Duration) -> oneshot::Recei
     let (reply, response) = oneshot::channel();
     forwarder.forward(LeaderCall {
         operation: LeaderOperation::Command(request),
-        actor: quorumkv_protocol::access::Actor::Anonymous,
+        actor: Actor::Anonymous,
         deadline: Instant::now() + timeout,
         arrival: Arrival::Direct,
         reply: ReplyTo::Task(reply),
@@ -127,14 +132,31 @@ async fn an_idle_forwarder_notices_a_silent_leader_and_reports_that_it_dials() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let (_leadership, watched) = watch::channel(Leadership::Following { epoch: Epoch::ZERO, address });
-    let ((_forwarder, queue), node) = (Forwarder::new(TaskTracker::new()), for_tests::node(directory.path()));
-    let _task = AbortOnDropHandle::new(tokio::spawn(Pending::new(Arc::clone(&node), queue, watched).run()));
+    let ((_forwarder, queues), node) =
+        (Forwarder::new(TaskTracker::new()), for_tests::node(directory.path()));
+    let _task = AbortOnDropHandle::new(tokio::spawn(serve(Arc::clone(&node), queues, watched)));
 
     let (mut reader, _writer) = welcome(&listener).await;
     let probe: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
     assert!(probe.correlation == PROBE_CORRELATION && !node.topology.is_dialing_leader());
     let _unanswered = listener.accept().await.expect("the forwarder connects again");
     assert!(node.topology.is_dialing_leader());
+}
+
+#[tokio::test]
+async fn a_renewal_does_not_wait_behind_writes() {
+    let blocked = Blocked::start().await;
+    let (reply, _response) = oneshot::channel();
+    blocked.forwarder.forward(LeaderCall {
+        operation: LeaderOperation::Lease(LeaseQuery::Renew { leases: vec![LeaseId::new(1)] }),
+        actor: Actor::Node,
+        deadline: Instant::now() + PATIENT,
+        arrival: Arrival::Direct,
+        reply: ReplyTo::Task(reply),
+    });
+    let (mut reader, _writer) = welcome(&blocked.listener).await;
+    let first: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
+    assert!(format!("{:?}", first.body).contains("Renew"), "{:?}", first.body);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use crate::config::PROFILE;
 use crate::console::Console;
 use crate::etcd;
 use crate::fatal::die;
-use crate::serve::{Clients, Forwarder, check_leader, listen, run_forwarder};
+use crate::serve::{Clients, Forwarder, listen, run_forwarder};
 use crate::shell::client_urls;
 use crate::shell::listeners::Listeners;
 
@@ -42,7 +42,6 @@ impl Start {
     pub(super) fn serve(&mut self, listeners: Listeners) {
         let node = &self.node;
         let (forwarder, forwards) = Forwarder::new(self.node.forwarded.clone());
-        node.tasks.spawn_until(node.stopping.clone(), check_leader(Arc::clone(node), forwarder.clone()));
         if let Some(config) = &self.config.etcd {
             let (native, mode) = (listeners.native[0].0.address(), self.config.etcd_mode.as_ref());
             let port = etcd::Port::new(
