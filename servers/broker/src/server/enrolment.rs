@@ -94,9 +94,8 @@ impl Enrolment {
         if mutant!(UnconfirmedBrokerVotes => false, else is_unconfirmed) || standing.objection().is_some() {
             return false;
         }
-        let is_leaderless = !is_led || self.report.borrow().is_stranded;
-        if mutant!(BrokerCopiesElectByQuorum => false, else standing == Standing::OnlyCopies) && is_leaderless
-        {
+        let is_marked = standing == Standing::OnlyCopies && !self.report.borrow().has_committed;
+        if mutant!(BrokerCopiesElectByQuorum => false, else is_marked) {
             driver.handle(now, Input::OnlyCopies);
         }
         true
@@ -131,12 +130,14 @@ impl Enrolment {
         let is_led =
             core.leads() || (status.leader.is_some() && now.since(status.leader_heard) <= LEADER_SILENCE);
         let voters = core.leads().then(|| members.voters.iter().map(|voter| voter.node).collect());
-        let was_led = self.report.borrow().is_led;
+        let Report { is_led: was_led, has_committed: had_committed, .. } = *self.report.borrow();
         if is_led {
             self.led = now;
         }
         let is_stranded = now.since(self.led) >= STRANDED_AFTER;
-        self.report.send_replace(Report { is_led: was_led || is_led, is_stranded, voters });
+        let has_committed =
+            (had_committed && !is_stranded) || (is_led && core.state().applied.epoch >= status.promise);
+        self.report.send_replace(Report { is_led: was_led || is_led, is_stranded, has_committed, voters });
         let addresses = brokers.values().filter_map(|it| Some((it.node()?, it.peers.clone()))).collect();
         let located = (addresses, status.leader);
         let has_changed = mutant!(MovedBrokersNotLocated => false, else self.located != located);

@@ -230,6 +230,8 @@ pub struct Report {
     pub(super) is_led: bool,
     /// Whether it has been without a leader for some time.
     pub(super) is_stranded: bool,
+    /// Whether it has applied an entry of a leader's own epoch, since its start or since it was stranded.
+    pub(super) has_committed: bool,
     /// The committed voters, if it leads.
     pub(super) voters: Option<Vec<NodeId>>,
 }
@@ -246,7 +248,7 @@ impl<H: Host> Registry<H> {
         }
         self.register(records).await?;
         let found = records.registered().await?;
-        let Report { is_led, is_stranded, voters } = self.report.borrow().clone();
+        let Report { is_led, is_stranded, voters, .. } = self.report.borrow().clone();
         if *self.findings.brokers.borrow() != found {
             self.findings.brokers.send_replace(found.clone());
         }
@@ -372,12 +374,12 @@ impl<H: Host> Registry<H> {
         Ok(())
     }
 
-    /// Until there is a leader, the registry may have to show the others that this broker has a copy.
+    /// Counting ends the mark of a copy, which has to stay until a quorum has the best log.
     fn may_count(&self) -> bool {
         mutant!(BrokerStartsNotCounted => return false);
         let (standing, report) = (*self.findings.standing.borrow(), self.report.borrow());
         report.is_led
-            && (standing == Standing::Current || (standing == Standing::OnlyCopies && !report.is_stranded))
+            && (standing == Standing::Current || (standing == Standing::OnlyCopies && report.has_committed))
     }
 
     async fn count(&self, records: &Records<'_, impl Znodes>, with_copy: bool) -> Result<(), RegistryError> {
@@ -416,17 +418,4 @@ impl<H: Host> Registry<H> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_capabilities_that_0_3_0_reads_are_written_and_never_read() {
-        let broker = Broker { id: 1, host: "h".to_owned(), port: 9092, rack: None };
-        let registration = Registration::new(&broker, NodeId::new(1), "h:9093".to_owned(), None);
-        let mut znode = serde_json::to_value(&registration).unwrap();
-        for field in ["compacts", "has_acls"] {
-            assert_eq!(znode.as_object_mut().unwrap().remove(field), Some(true.into()), "{field}");
-        }
-        assert_eq!(serde_json::from_value::<Registration>(znode).unwrap(), registration);
-    }
-}
+mod tests;
