@@ -39,8 +39,9 @@ const NEEDS_COPIES: &str =
 pub(super) enum DirectoryCheck {
     /// The directory holds all of the node's promises.
     Intact,
-    /// No quorum is left without older copies, so the next leader needs the promises of all voters.
-    OnlyCopies,
+    /// No quorum is left without older copies, so the next leader needs the promises of all voters. These are
+    /// the ones that ZooKeeper knows.
+    OnlyCopies(Vec<NodeId>),
     /// The directory is an older copy, and others lead. The text is for display.
     Outdated(String),
     /// The directory is an older copy, and the node itself runs at this address.
@@ -91,7 +92,9 @@ pub(super) async fn check(
                 counter.keep_counting(node, count, false);
                 DirectoryCheck::Intact
             }
-            StartVerdict::OnlyCopies(count) => counter.resume_from_copies(node, count),
+            StartVerdict::OnlyCopies(count) => {
+                counter.resume_from_copies(node, count, &counter.configuration().await)
+            }
             StartVerdict::Older(known) => counter.wait_for_others(node, known).await,
         },
         _ = timeout(MAX_START_DELAY, led), if !counter.is_known_outdated => {
@@ -199,7 +202,7 @@ impl StartCounter {
             }
             if self.all_are_marked(&members).await {
                 self.count_start(Starts { count: known.saturating_add(1), with_copy: true }).await;
-                return self.resume_from_copies(node, known.saturating_add(1));
+                return self.resume_from_copies(node, known.saturating_add(1), &members);
             }
             sleep(PAUSE).await;
         }
@@ -254,13 +257,14 @@ impl StartCounter {
         members.is_voter(self.node)
     }
 
-    fn resume_from_copies(&self, node: &Arc<Node>, count: u64) -> DirectoryCheck {
+    fn resume_from_copies(&self, node: &Arc<Node>, count: u64, members: &Configuration) -> DirectoryCheck {
         tracing::warn!(
             "no quorum is left without older copies of data directories: once all voters run, the cluster continues from the \
              newest data on any of them, and what was written after it is lost"
         );
         self.keep_counting(node, count, true);
-        DirectoryCheck::OnlyCopies
+        let started = members.voters.iter().filter(|voter| !is_unstarted(&voter.address));
+        DirectoryCheck::OnlyCopies(started.map(|voter| voter.node).collect())
     }
 
     /// Restarts the node when it turns out to need the votes of older copies. That ends whatever it has begun with

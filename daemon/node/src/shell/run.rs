@@ -338,8 +338,8 @@ impl Start {
         let checked = rollback_detection::check(&self.node, counter, configuration);
         match run_before_joining(&self.node, election, checked).await {
             Some(DirectoryCheck::Intact) => None,
-            Some(DirectoryCheck::OnlyCopies) => {
-                owner.step_replica(Input::OnlyCopies);
+            Some(DirectoryCheck::OnlyCopies(voters)) => {
+                owner.step_replica(Input::OnlyCopies(voters));
                 None
             }
             Some(DirectoryCheck::Outdated(what)) => Some(Ok(End::Restart(Staleness::Outdated(what)))),

@@ -130,9 +130,11 @@ impl Candidate {
         if matches!(self.phase, Phase::Gathering) {
             core.syncs.promises_requested(core.now, self.epoch);
         }
-        let (epoch, configuration, voters) = (self.epoch, configuration.id, &configuration.voters);
-        for voter in voters.iter().filter(|voter| !self.grants.contains_key(&voter.node)) {
-            core.out.send(voter.node, PeerMessage::Vote(Vote::Prepare { epoch, configuration }));
+        let voters = configuration.voters.iter().map(|voter| voter.node).chain(core.forgotten_voters());
+        let missing: Vec<NodeId> = voters.filter(|voter| !self.grants.contains_key(voter)).collect();
+        let (epoch, configuration) = (self.epoch, configuration.id);
+        for voter in missing {
+            core.out.send(voter, PeerMessage::Vote(Vote::Prepare { epoch, configuration }));
         }
     }
 
@@ -217,8 +219,7 @@ impl Candidate {
     /// Why this candidate should give up. No voter deposes it as long as its keepalives arrive.
     fn degradation<M: Machine>(&self, core: &Core<M>, puller: &Puller) -> Option<Degraded> {
         let (settings, waited) = (&core.settings, core.now.since(self.warned));
-        let needed = needed(core);
-        let heard = core.configurations.latest().count(|voter| self.grants.contains_key(&voter));
+        let (heard, needed) = (self.heard(core), needed(core));
         if heard < needed {
             let allowance = core.syncs.candidate_allowance(core.now, settings.sync_stall);
             return (waited >= settings.quorum_silence + allowance)
@@ -271,7 +272,13 @@ impl Candidate {
 
     /// Whether enough voters have promised.
     fn has_quorum<M: Machine>(&self, core: &Core<M>) -> bool {
-        core.configurations.latest().count(|voter| self.grants.contains_key(&voter)) >= needed(core)
+        self.heard(core) >= needed(core)
+    }
+
+    /// The number of voters that have promised.
+    fn heard<M: Machine>(&self, core: &Core<M>) -> usize {
+        let forgotten = core.forgotten_voters().filter(|voter| self.grants.contains_key(voter)).count();
+        core.configurations.latest().count(|voter| self.grants.contains_key(&voter)) + forgotten
     }
 
     /// The node with the best log among those that promised, and its last entry.
@@ -287,8 +294,12 @@ impl Candidate {
 }
 
 /// The number of promises required. A quorum holds every committed entry, unless the voters were restored
-/// from older copies: then any one of them may have the longest log.
+/// from older copies: then any one of them may have the longest log, also one that this log does not know.
 fn needed<M: Machine>(core: &Core<M>) -> usize {
     let configuration = core.configurations.latest();
-    if core.restored_from_copies { configuration.voters.len() } else { configuration.quorum() }
+    if core.restored_from_copies {
+        configuration.voters.len() + core.forgotten_voters().count()
+    } else {
+        configuration.quorum()
+    }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Core<M: Machine> {
     pub(crate) founders_awaited: Option<Timestamp>,
     /// Whether voters were restored from older copies, and no leader has committed an entry since.
     pub(crate) restored_from_copies: bool,
+    /// The voters that a witness knows, while that is so.
+    pub(crate) witnessed_voters: Vec<NodeId>,
     /// Whether the disk of this node is nearly full.
     pub(crate) disk_full: bool,
     /// When this node last asked to step down for a fault of its disk that would not keep it from being elected.
@@ -125,6 +127,7 @@ impl<M: Machine> Core<M> {
             peer_protocols: BTreeMap::new(),
             founders_awaited: None,
             restored_from_copies: false,
+            witnessed_voters: Vec::new(),
             disk_full: false,
             disk_failed: None,
             loading: None,
@@ -189,6 +192,7 @@ impl<M: Machine> Core<M> {
         // Only an entry of the new leader shows that a quorum has the best of the logs.
         if self.restored_from_copies && self.log.id_at(index).is_some_and(|id| id.epoch == self.promise) {
             self.restored_from_copies = false;
+            self.witnessed_voters.clear();
         }
         if index <= self.committed {
             return;

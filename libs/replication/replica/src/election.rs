@@ -103,9 +103,7 @@ impl Candidacy {
         }
         self.others.retain(|_, (_, announced)| core.now.since(*announced) <= ANNOUNCEMENT_LIFETIME);
         let configuration = core.configurations.latest();
-        if !core.is_voter()
-            || !configuration.is_quorum(|voter| voter == core.me || self.others.contains_key(&voter))
-        {
+        if !core.is_voter() || !(self.is_announced(core) || reaches_all_copies(core)) {
             self.since = None;
             return None;
         }
@@ -115,10 +113,19 @@ impl Candidacy {
         Some(u32::try_from(configuration.count(is_better)).expect("there are few voters"))
     }
 
+    /// Whether a quorum has announced that it is leaderless.
+    fn is_announced<M: Machine>(&self, core: &Core<M>) -> bool {
+        core.configuration().is_quorum(|voter| voter == core.me || self.others.contains_key(&voter))
+    }
+
     /// Announces that this voter is leaderless, if it is. Returns the epoch to campaign for when its turn has
     /// come.
     pub(crate) fn poll<M: Machine>(&mut self, core: &mut Core<M>, is_leaderless: bool) -> Option<Epoch> {
         let better = self.rank(core, is_leaderless)?;
+        if core.forgotten_voters().next().is_some() {
+            // It has no links to those, so it could only hold up a voter that knows them.
+            return None;
+        }
         let since = *self.since.get_or_insert(core.now);
         let (heartbeat, configuration) = (core.settings.heartbeat, core.configurations.latest());
         // A voter that is connected and has not announced yet may have the best log.
@@ -127,7 +134,8 @@ impl Candidacy {
         let has_rivals = configuration.voters.len() > 1;
         let abstains = mutant!(FullVoterCampaigns => false, else core.disk_full && has_rivals);
         let has_failed = core.disk_failed.is_some_and(|failed| core.now.since(failed) < DISK_FAULT_LIFETIME);
-        let pause = if abstains || has_failed { pause + ABSTENTION } else { pause };
+        let pause =
+            if abstains || has_failed || !self.is_announced(core) { pause + ABSTENTION } else { pause };
         if core.now.since(since) < pause + heartbeat * HEARTBEATS_PER_RANK * better {
             return None;
         }
@@ -151,4 +159,12 @@ impl Candidacy {
             core.out.send(node, PeerMessage::Leaderless { promise, last });
         }
     }
+}
+
+/// Whether a voter that needs the promises of older copies may campaign without their announcements. A copy
+/// announces nothing to a voter that its log lacks.
+fn reaches_all_copies<M: Machine>(core: &Core<M>) -> bool {
+    core.restored_from_copies
+        && core.settings.election == Election::BuiltIn
+        && core.configuration().count(|voter| voter != core.me && !core.links.contains(&voter)) == 0
 }

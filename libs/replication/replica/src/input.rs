@@ -60,9 +60,9 @@ pub enum Input<P = Mutation, R = Proposal> {
     },
     /// Step down as leader or candidate.
     StepDown,
-    /// All voters, including this node, were restored from older copies, so a takeover needs all their
-    /// promises.
-    OnlyCopies,
+    /// No quorum is left without older copies, so a takeover needs the promises of all voters: those of the log, and
+    /// these, which a witness knows. An older log may lack them.
+    OnlyCopies(Vec<NodeId>),
     /// Whether the disk of this node is nearly full.
     DiskFull(bool),
     /// Whether the shell is trying to open its connection for writes to the leader.

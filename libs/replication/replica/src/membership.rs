@@ -21,6 +21,11 @@ impl<M: Machine> Core<M> {
         self.configuration().members().map(|member| member.node).filter(|&node| node != self.me).collect()
     }
 
+    /// The voters that a witness knows, and that an older copy of the log lacks.
+    pub(crate) fn forgotten_voters(&self) -> impl Iterator<Item = NodeId> {
+        self.witnessed_voters.iter().copied().filter(|&voter| !self.configuration().is_voter(voter))
+    }
+
     /// Whether this node's own log and answers count.
     pub(crate) fn is_voter(&self) -> bool {
         self.removed.is_none() && !self.disowned && self.configuration().is_voter(self.me)

@@ -121,7 +121,10 @@ impl<M: Machine> Replica<M> {
             Input::Trimmed(base) => self.trimmed(base),
             Input::Elected { counter } => self.campaign(Epoch::new(counter, self.core.me)),
             Input::StepDown => self.step_down(StepDownReason::Requested),
-            Input::OnlyCopies => self.core.restored_from_copies = true,
+            Input::OnlyCopies(voters) => {
+                self.core.restored_from_copies = true;
+                self.core.witnessed_voters = voters;
+            }
             Input::DiskFull(full) => self.core.disk_full = full,
             Input::Dialing(is_dialing) => self.detector.is_dialing = is_dialing,
             Input::Loading(progress) => self.core.loading = progress,

@@ -62,6 +62,7 @@ pub(super) async fn join(
     let dialer = Dialer::new(security.clone(), Some(&address));
     let (to_brokers, brokers) = watch::channel(BTreeMap::new());
     let (to_first, first) = watch::channel(None);
+    let (to_voters, voters) = watch::channel(Vec::new());
     let (report, reported) = watch::channel(Report::default());
     let (known, rescue) = (data_dir.identity.first.as_ref(), data_dir.identity.rescue);
     let mut registration = Registration::new(me, data_dir.node(), address, page_port).secured(security);
@@ -75,7 +76,12 @@ pub(super) async fn join(
         known: known.map(|first| (ClusterId::new(first.cluster), first.configuration())),
         replaces: rescue.and_then(|rescue| rescue.replaces).map(ClusterId::new),
         counted: None,
-        findings: Findings { brokers: to_brokers, first: to_first, standing: attempt.standing.clone() },
+        findings: Findings {
+            brokers: to_brokers,
+            first: to_first,
+            voters: to_voters,
+            standing: attempt.standing.clone(),
+        },
         report: reported,
     };
     tasks.spawn(session::run(
@@ -95,7 +101,7 @@ pub(super) async fn join(
     }
     let members_path = format!("{}/brokers/members", cluster.root);
     let enrolment =
-        Enrolment::new(standing, report, members_path, rescue.map(|_| cluster.size), Timestamp::ZERO);
+        Enrolment::new(standing, voters, report, members_path, rescue.map(|_| cluster.size), Timestamp::ZERO);
     let (pod, stopping, tasks) = (config.pod.clone(), stopping.clone(), attempt.peer_tasks.clone());
     Ok(Some(Discovery { brokers, enrolment, listener, dialer, pod, stopping, tasks }))
 }

@@ -31,6 +31,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Enrolment {
     standing: watch::Receiver<Standing>,
+    /// The voters according to the registry.
+    voters: watch::Receiver<Vec<NodeId>>,
     report: watch::Sender<Report>,
     /// The path of the znode with the members.
     members_path: String,
@@ -58,6 +60,7 @@ impl Enrolment {
     #[must_use]
     pub fn new(
         standing: watch::Receiver<Standing>,
+        voters: watch::Receiver<Vec<NodeId>>,
         report: watch::Sender<Report>,
         members_path: String,
         rescued_size: Option<usize>,
@@ -66,6 +69,7 @@ impl Enrolment {
         let formation = rescued_size.map(|size| (Formation::default(), size));
         Self {
             standing,
+            voters,
             report,
             members_path,
             located: Default::default(),
@@ -94,11 +98,25 @@ impl Enrolment {
         if mutant!(UnconfirmedBrokerVotes => false, else is_unconfirmed) || standing.objection().is_some() {
             return false;
         }
+        self.brief(driver, now);
+        true
+    }
+
+    /// Tells the replica if no quorum is left without older copies. That is also due at its start and at each
+    /// heartbeat, because a voter may campaign without having heard of another.
+    pub fn brief(&self, driver: &mut Driver<Core>, now: Timestamp) {
+        let standing = *self.standing.borrow();
         let is_marked = standing == Standing::OnlyCopies && !self.report.borrow().has_committed;
         if mutant!(BrokerCopiesElectByQuorum => false, else is_marked) {
-            driver.handle(now, Input::OnlyCopies);
+            // The report lags behind the replica, where only a further commit would end the mark again.
+            let status = driver.replica.status();
+            let is_led = status.leader.is_some() && now.since(status.leader_heard) <= LEADER_SILENCE;
+            if is_led && status.last.epoch == status.promise && status.committed == status.last.index {
+                return;
+            }
+            let voters = self.voters.borrow().clone();
+            driver.handle(now, Input::OnlyCopies(voters));
         }
-        true
     }
 
     /// Removes the promotions that a rescued leader must not propose yet.

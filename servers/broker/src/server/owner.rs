@@ -177,7 +177,10 @@ impl Owner {
             (brokers, enrolment)
         });
         let (brokers, enrolment) = registered.unzip();
-        let driver = Driver::new(links.me, &recovered, state.members.clone());
+        let mut driver = Driver::new(links.me, &recovered, state.members.clone());
+        if let Some(enrolment) = &enrolment {
+            enrolment.brief(&mut driver, replica::Timestamp::ZERO);
+        }
         let host = {
             // Peer links are spawned on the runtime.
             let _entered = tokio::runtime::Handle::current().enter();

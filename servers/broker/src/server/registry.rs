@@ -219,6 +219,8 @@ pub struct Findings {
     pub brokers: watch::Sender<BTreeMap<i32, Registration>>,
     /// The initial members, once they are decided.
     pub first: watch::Sender<Option<Bootstrap>>,
+    /// The voters that a leader has last published. They are sent before a verdict that rests on them.
+    pub voters: watch::Sender<Vec<NodeId>>,
     /// The verdict on the data directory.
     pub standing: watch::Sender<Standing>,
 }
@@ -313,6 +315,9 @@ impl<H: Host> Registry<H> {
             && record.as_ref().is_none_or(|(it, _)| replaces.is_some() && it.cluster() == replaces)
         {
             record = records.write(&MembersRecord::of(known), record.map(|(_, version)| version)).await?;
+        }
+        if let Some((record, _)) = &record {
+            self.findings.voters.send_replace(record.voters());
         }
         let own = self.known.as_ref().map(|(cluster, _)| *cluster);
         let own = mutant!(SupersededBrokerRuns => None, else own);

@@ -94,8 +94,9 @@ pub(super) async fn join(
         warn_of_differences(ensemble_config, &state.members);
     }
     let mut driver = Driver::new(peers.me, &recovered, state.members.clone());
-    if local.situation().provenance.awaits_all_voters {
-        driver.handle(Timestamp::ZERO, Input::OnlyCopies);
+    let provenance = local.situation().provenance;
+    if provenance.awaits_all_voters {
+        driver.handle(Timestamp::ZERO, Input::OnlyCopies(provenance.forgotten_voters));
     }
     let host = ReplicaHost::new(driver, cluster, peers, closing.clone());
     local.update(|situation| situation.runs(&state, recovered.last, host.replica().configuration(), false));

@@ -62,6 +62,7 @@ struct Attempt {
     task: Pin<Box<dyn Future<Output = ()>>>,
     shared: Rc<Shared>,
     standing: watch::Receiver<Standing>,
+    voters: watch::Receiver<Vec<NodeId>>,
     brokers: watch::Receiver<BTreeMap<i32, Registration>>,
     first: watch::Receiver<Option<Bootstrap>>,
     report: watch::Sender<Report>,
@@ -171,6 +172,7 @@ impl World {
         let (to_brokers, brokers) = watch::channel(BTreeMap::new());
         let (to_first, first) = watch::channel(None);
         let (to_standing, standing) = watch::channel(Standing::default());
+        let (to_voters, voters) = watch::channel(Vec::new());
         let (report, reported) = watch::channel(Report::default());
         let shared = Rc::new(Shared { starts: starts.into(), ..Shared::default() });
         let (zookeeper, cluster) = (Rc::clone(&self.site.zookeeper), ClusterId::new(self.rng.u64(..)));
@@ -183,7 +185,12 @@ impl World {
             known,
             replaces: rescue.and_then(|rescue| rescue.replaces).map(ClusterId::new),
             counted: None,
-            findings: Findings { brokers: to_brokers, first: to_first, standing: to_standing },
+            findings: Findings {
+                brokers: to_brokers,
+                first: to_first,
+                voters: to_voters,
+                standing: to_standing,
+            },
             report: reported,
         };
         self.schedule(0, Event::Registry(id, session.id));
@@ -193,6 +200,7 @@ impl World {
             task: Box::pin(keep_registered(registry, session)),
             shared,
             standing,
+            voters,
             brokers,
             first,
             report,
@@ -241,7 +249,8 @@ impl World {
         }
         let (standing, report) = (attempt.standing.clone(), attempt.report.clone());
         let size = rescue.map(|_| self.site.size);
-        attempt.enrolment = Some(Enrolment::new(standing, report, String::new(), size, now));
+        attempt.enrolment =
+            Some(Enrolment::new(standing, attempt.voters.clone(), report, String::new(), size, now));
         self.open(id);
         self.schedule(0, Event::Follow(id, self.servers[&id].incarnation));
     }
@@ -250,10 +259,11 @@ impl World {
     pub(super) fn follow_registry(&mut self, id: NodeId, incarnation: u64) {
         self.expect_no_vote(id);
         let (now, server) = (self.timestamp(), self.servers.get_mut(&id).expect("the broker exists"));
-        let Process { core, driver, .. } = server.process.as_ref().expect("the broker runs");
+        let Process { core, driver, .. } = server.process.as_mut().expect("the broker runs");
         let attempt = self.site.attempts.get_mut(&id).expect("the broker runs");
         let enrolment = attempt.enrolment.as_mut().expect("its replica runs");
         let followed = enrolment.follow(core, driver, &attempt.brokers.borrow(), now);
+        enrolment.brief(driver, now);
         let Ok(Duties { located, ends_rescue }) = followed else {
             let standing = *attempt.standing.borrow();
             return self.act_on(id, standing);

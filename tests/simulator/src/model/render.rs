@@ -427,7 +427,7 @@ pub(crate) fn input(input: &Input) -> String {
         Input::Trimmed(base) => format!("trimmed to {}", id(*base)),
         Input::Elected { counter } => format!("lead with counter {counter}"),
         Input::StepDown => "stand down".to_owned(),
-        Input::OnlyCopies => "all voters have older copies of their data".to_owned(),
+        Input::OnlyCopies(_) => "all voters have older copies of their data".to_owned(),
         Input::DiskFull(true) => "the disk is nearly full".to_owned(),
         Input::DiskFull(false) => "the disk has room".to_owned(),
         Input::Dialing(is_dialing) => format!("dials the leader: {is_dialing}"),

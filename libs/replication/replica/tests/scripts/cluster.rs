@@ -184,10 +184,10 @@ impl Cluster {
         std::mem::take(&mut self.output)
     }
 
-    /// All nodes learn that their data are older copies.
+    /// All nodes learn that their data are older copies, and that all of them are voters.
     pub(crate) fn copies(&mut self) {
         for id in self.members() {
-            self.input(id, Input::OnlyCopies);
+            self.input(id, Input::OnlyCopies(self.members()));
         }
     }
 

@@ -20,7 +20,7 @@
 //! age 2                       says how old the state of node 2 is at most
 //! lead 1 5                    the election names node 1, with counter 5
 //! resign 1                    the election asks node 1 to step down
-//! copies                      all nodes learn that their data are older copies
+//! copies                      all nodes learn that their data are older copies, and that all of them are voters
 //! check 1 is intact|usable    a check shows that the state of node 1 returns no wrong data
 //! disk 1 is full|free         node 1 is told whether its disk is full
 //! write 1 k=v                 a client writes at node 1; its request gets the next token: t1, t2, ...
@@ -328,4 +328,25 @@ fn scripts_play_as_written() {
         eprintln!("{}", path.display());
         expect_file![path].assert_eq(&play(&script));
     }
+}
+
+#[test]
+fn copies_do_not_lead_without_a_voter_that_their_logs_lack() {
+    let start = "> cluster 2\n> start 3\n";
+    let election = "> lead 1 1\n> settle 1 2\n";
+    assert!(play(&[start, election].concat()).contains("1: leader in 1@1"));
+    assert!(play(&[start, "> copies\n", election].concat()).contains("1: contender in 1@1"));
+}
+
+#[test]
+fn among_copies_a_voter_campaigns_without_announcements_if_its_log_has_all_voters() {
+    // No message is delivered.
+    let contends = |setup: &str| {
+        let script =
+            ["> cluster 2 in real time electing\n", setup, "> tick 50ms\n".repeat(200).as_str()].concat();
+        play(&script).contains("1: notes: contends")
+    };
+    assert!(!contends(""));
+    assert!(contends("> copies\n"));
+    assert!(!contends("> start 3\n> copies\n"));
 }

@@ -25,6 +25,8 @@ impl Owner {
         let (Some(enrolment), Some(brokers)) = (&mut self.enrolment, &self.brokers) else { return Ok(()) };
         let Duties { located, ends_rescue } =
             enrolment.follow(&self.core, &self.host.driver, &brokers.borrow(), self.host.now())?;
+        let now = self.host.now();
+        enrolment.brief(&mut self.host.driver, now);
         if let Some(located) = located {
             self.host.locate(located);
         }

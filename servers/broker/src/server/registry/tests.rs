@@ -1,4 +1,3 @@
-
 use super::*;
 
 struct UnusedHost;
@@ -40,6 +39,7 @@ fn a_copy_keeps_its_mark_until_it_has_applied_an_entry_of_the_leader() {
         findings: Findings {
             brokers: watch::Sender::default(),
             first: watch::Sender::default(),
+            voters: watch::Sender::default(),
             standing: watch::Sender::new(Standing::OnlyCopies),
         },
         report,

@@ -79,9 +79,35 @@ impl Situation {
             true => marks.iter().all(|&is_marked| is_marked),
             false => !self.is_marked() && copies_block_quorum(marks),
         };
-        let resumed =
-            || Provenance { is_older_copy: false, awaits_all_voters: true, ..self.provenance.clone() };
-        is_due.then(|| Verdict::Store(resumed()))
+        let forgotten_voters = self.forgotten_voters(survey).filter(|_| is_due)?;
+        Some(Verdict::Store(Provenance {
+            is_older_copy: false,
+            awaits_all_voters: true,
+            forgotten_voters,
+            ..self.provenance.clone()
+        }))
+    }
+
+    /// The listed voters that have data of this ensemble, and that this server's log lacks. `None` until all listed
+    /// voters answer, and those are marked.
+    fn forgotten_voters(&self, survey: &Survey) -> Option<Vec<NodeId>> {
+        let Some(list) = &self.list else { return Some(Vec::new()) };
+        let mut forgotten = Vec::new();
+        for (_, listed) in list.servers.0.iter().filter(|(slot, it)| **slot != list.server && !it.is_observer)
+        {
+            let answer = survey.answers.get(&listed.peer_address())?;
+            let Answer { introduction, status } = answer;
+            let has_data = answer.may_have_data() && answer.ensemble() == self.ensemble();
+            if !has_data || self.members.is_voter(introduction.node) {
+                continue;
+            }
+            if status.is_marked {
+                forgotten.push(introduction.node);
+            } else if !status.is_retired {
+                return None;
+            }
+        }
+        Some(forgotten)
     }
 
     /// Whether a quorum has shown its ledgers, so that this start may be counted.

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::entry::{Body, Entry};
-use quorumkv_protocol::{ClusterId, EntryId};
+use quorumkv_protocol::{ClusterId, EntryId, NodeId};
 use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
 
@@ -53,6 +53,9 @@ pub struct Provenance {
     pub(crate) is_older_copy: bool,
     /// Whether no quorum was left without older copies, so that the next leader needs the promises of all voters.
     pub(crate) awaits_all_voters: bool,
+    /// The voters among those that this server's log lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) forgotten_voters: Vec<NodeId>,
     /// Whether a rescue has copied this data. That mark is a file of its own, which an operator can delete.
     #[serde(skip)]
     pub is_rescued: bool,

@@ -128,7 +128,11 @@ impl Owner {
         if situation.provenance.awaits_all_voters
             && situation.has_leader()
             && self.keeper.state().applied.epoch >= self.host.replica().status().promise
-            && let Err(error) = self.store(Provenance { awaits_all_voters: false, ..situation.provenance })
+            && let Err(error) = self.store(Provenance {
+                awaits_all_voters: false,
+                forgotten_voters: Vec::new(),
+                ..situation.provenance
+            })
         {
             tracing::warn!("after its next start, this server may lead only with the votes of all: {error}");
         }

@@ -164,3 +164,23 @@ fn older_copies_vote_only_when_all_voters_answer_and_none_would_lead_without_all
     assert_eq!(step(0, &[1, 2]), (Verdict::Serve, true));
     assert_eq!(step(1, &[0, 2]), (Verdict::Serve, true));
 }
+
+#[test]
+fn an_older_copy_awaits_a_listed_voter_that_its_log_lacks() {
+    let [mut own, mut other, mut added] = [1, 2, 3].map(|slot| server(slot, THREE, THREE, 1, 1).0);
+    for copy in [&mut own, &mut other] {
+        copy.provenance.is_older_copy = true;
+        copy.members.voters.truncate(2);
+    }
+    let awaited = |others: &[&Situation]| {
+        let answers = others.iter().flat_map(|it| seeing(it).answers).collect();
+        match own.resume_from_copies(&Survey { answers, ..Survey::default() }) {
+            Some(Verdict::Store(provenance)) => Some(provenance.forgotten_voters),
+            _ => None,
+        }
+    };
+    assert_eq!(awaited(&[&other]), None, "it is absent");
+    assert_eq!(awaited(&[&other, &added]), None, "it could lead without the promises of all");
+    added.provenance.awaits_all_voters = true;
+    assert_eq!(awaited(&[&other, &added]), Some(vec![added.identity.node]));
+}
