@@ -189,7 +189,8 @@ fn prepare(
     copy(source, Loader::new(store, source.applied()))?;
     let failed = |source| state_dir.failed("", source);
     if state_dir.marked_damaged()?.contains(&old) {
-        state_dir.mark_damaged(new).map_err(failed)?;
+        // The marks of earlier releases name no cause.
+        state_dir.mark_differing(new).map_err(failed)?;
     }
     Ok(state_dir.prepare_current(new).map_err(failed)?)
 }

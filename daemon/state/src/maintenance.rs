@@ -89,7 +89,8 @@ impl State {
         self.shared.state_dir.unmark(database)
     }
 
-    /// Whether this state was recorded as [differing](Self::mark_differing).
+    /// Whether this state was recorded as [differing](Self::mark_differing), or as damaged by release 0.3, which
+    /// recorded no cause.
     ///
     /// # Errors
     /// The record cannot be read.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kvd_storage_engine::{FileSystem, Lock};
+use parking_lot::Mutex;
 use quorumkv_files::checksum::{self, Checked, Condition};
 use quorumkv_mutants::mutant;
 use quorumkv_server::data_dir::is_system_entry;
@@ -19,7 +20,13 @@ const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";
 const DATABASE_PREFIX: &str = "state-";
 const DAMAGED_SUFFIX: &str = ".damaged";
+const MARK_NEW: &str = "MARK.new";
 const FORMAT_LINE: &str = "quorumkv state format ";
+
+/// The content of a mark that a check of the tables can refute. Only its length counts, which no flipped bit changes.
+/// Any other mark means that the state may differ from those of other replicas: release 0.3 wrote an empty one for
+/// every cause.
+const BAD_BLOCKS: &[u8] = b"bad blocks\n";
 
 /// The content of `CURRENT` until the first database is complete.
 const NONE: u64 = 0;
@@ -29,6 +36,8 @@ const NONE: u64 = 0;
 pub(crate) struct StateDir {
     files: Arc<dyn FileSystem>,
     path: PathBuf,
+    /// Held while a mark is written, so that a lesser one cannot replace a graver one.
+    marking: Mutex<()>,
     _lock: Lock,
 }
 
@@ -39,7 +48,7 @@ impl StateDir {
         let lock = files.create_directory(path).and_then(|()| files.lock(path)).map_err(failed)?;
         // The last process may have died between renaming `CURRENT` and syncing its name.
         mutant!(OpenedCurrentNotSynced => (), else files.sync_directory(path).map_err(failed)?);
-        Ok(Self { files, path: path.to_owned(), _lock: lock })
+        Ok(Self { files, path: path.to_owned(), marking: Mutex::new(()), _lock: lock })
     }
 
     /// The path of a database.
@@ -117,20 +126,23 @@ impl StateDir {
         mutant!(CurrentNameNotSynced => Ok(()), else self.files.sync_directory(&self.path))
     }
 
-    /// Records durably that a database is damaged.
+    /// Records durably that a database is damaged, unless it has a mark. An incomplete mark would count as differing.
     pub(crate) fn mark_damaged(&self, number: u64) -> io::Result<()> {
-        if self.is_marked_differing(number)? { Ok(()) } else { self.write_mark(number, b"") }
+        let _marking = self.marking.lock();
+        if !self.is_marked_damaged(number) {
+            let new = self.path.join(MARK_NEW);
+            let file = self.files.create(&new)?;
+            file.append(BAD_BLOCKS)?;
+            file.sync()?;
+            self.files.rename(&new, &self.damage_mark(number))?;
+        }
+        self.files.sync_directory(&self.path)
     }
 
     /// Records durably that a database differs from those of other replicas.
     pub(crate) fn mark_differing(&self, number: u64) -> io::Result<()> {
-        self.write_mark(number, b"differs\n")
-    }
-
-    fn write_mark(&self, number: u64, content: &[u8]) -> io::Result<()> {
-        let file = self.files.create(&self.damage_mark(number))?;
-        file.append(content)?;
-        file.sync()?;
+        let _marking = self.marking.lock();
+        self.files.create(&self.damage_mark(number))?.sync()?;
         self.files.sync_directory(&self.path)
     }
 
@@ -142,11 +154,11 @@ impl StateDir {
         }
     }
 
-    /// Whether a database was recorded as differing. Only the record's length counts, which no flipped bit changes.
+    /// Whether a database has a mark other than [`BAD_BLOCKS`].
     pub(crate) fn is_marked_differing(&self, number: u64) -> io::Result<bool> {
         match self.files.open(&self.damage_mark(number)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            file => Ok(file?.length()? > 0),
+            file => Ok(file?.length()? != BAD_BLOCKS.len() as u64),
         }
     }
 

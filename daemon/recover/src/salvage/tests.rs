@@ -91,3 +91,13 @@ fn without_the_entries_in_between_another_state_supplies_only_values_of_the_same
     pair[0] = survivor(dirs[2].path(), 1, Some(10), None);
     assert!(recover(&pair) > 0);
 }
+
+#[test]
+fn a_state_with_an_empty_mark_is_not_trusted_but_can_be_salvaged() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(survivor(dir.path(), 0, Some(10), None).is_trusted);
+    fs::write(dir.path().join("state/state-1.damaged"), "").unwrap();
+    let marked = Survivor::open(dir.path(), dir.path()).unwrap();
+    assert!(marked.has_bad_blocks && marked.check_trusted().is_err());
+    assert!((1..KEYS / 3).contains(&recover(&[marked])));
+}

@@ -151,5 +151,6 @@ fn only_the_damage_mark_of_the_state_is_carried_over() {
         fs::write(dir.path().join(mark), "").expect("write");
         assert_eq!(release.convert(dir.path()).is_marked_damaged(), is_marked);
         assert_eq!(open(dir.path()).is_marked_damaged(), is_marked);
+        assert_eq!(open(dir.path()).is_marked_differing().expect("readable"), is_marked);
     }
 }
