@@ -18,7 +18,7 @@ pub(crate) struct Report<'a> {
     survivors: &'a [Survivor],
     best: &'a Survivor,
     /// Present if the best state has bad blocks.
-    salvage: Option<&'a Salvage>,
+    salvage: Option<&'a Salvage<'a>>,
     /// The configurations in which the best log was, or may have been, committed. The newest is last.
     configurations: Vec<Configuration>,
     /// The number of versions that the new cluster skips.
@@ -29,7 +29,7 @@ impl<'a> Report<'a> {
     pub(crate) fn new(
         survivors: &'a [Survivor],
         best: &'a Survivor,
-        salvage: Option<&'a Salvage>,
+        salvage: Option<&'a Salvage<'a>>,
         bump: u64,
     ) -> Self {
         Self { survivors, best, salvage, configurations: best.configurations(), bump }

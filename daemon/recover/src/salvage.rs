@@ -26,8 +26,10 @@ const BATCH_BYTES: usize = 4 << 20;
 pub(crate) type KeyRange = (Bytes, Bytes);
 
 /// What the best survivor's state lacks.
-#[derive(Debug, Default)]
-pub(crate) struct Salvage {
+#[derive(Debug)]
+pub(crate) struct Salvage<'a> {
+    /// The keys of that state. Its holes are found once, so a block that fails later is an error, and is not skipped.
+    own: RemainingKeys<'a>,
     /// The keys that were found elsewhere; `None` for one that turned out to be deleted.
     found: BTreeMap<Bytes, Option<Record>>,
     /// The keys that are lost, each with its last write if that is known.
@@ -38,9 +40,9 @@ pub(crate) struct Salvage {
     pub(crate) is_meta_lost: bool,
 }
 
-impl Salvage {
+impl<'a> Salvage<'a> {
     /// Reads the whole state of `best`, and of the others what it lacks; `None` if it lacks nothing.
-    pub(crate) fn of(best: &Survivor, survivors: &[Survivor]) -> Result<Option<Self>, RecoverError> {
+    pub(crate) fn of(best: &'a Survivor, survivors: &[Survivor]) -> Result<Option<Self>, RecoverError> {
         let failed = |error: ReadError| RecoverError::Unreadable { path: best.path.clone(), source: error };
         best.has_bad_blocks.then(|| Self::plan(best, survivors)).transpose().map_err(failed)
     }
@@ -50,28 +52,30 @@ impl Salvage {
         if self.is_complete() { Ok(()) } else { Err(RecoverError::Incomplete(best.path.clone())) }
     }
 
-    fn plan(best: &Survivor, survivors: &[Survivor]) -> Result<Self, ReadError> {
+    fn plan(best: &'a Survivor, survivors: &[Survivor]) -> Result<Self, ReadError> {
         let own = best.remains.keys();
         let mut salvage = Self {
             ranges: union(own.holes().cloned().collect()),
             is_meta_lost: best.is_meta_lost,
-            ..Self::default()
+            found: BTreeMap::new(),
+            keys: BTreeMap::new(),
+            own,
         };
-        for row in own.read(&(Bytes::new(), None)) {
+        for row in salvage.own.read(&(Bytes::new(), None)) {
             match row? {
                 (_, Remnant::Whole(_)) => {}
                 (key, Remnant::NoValue(id)) => _ = salvage.keys.insert(key, Some(id)),
                 (key, Remnant::Doubtful) => _ = salvage.keys.insert(key, None),
             }
         }
-        let logged_after = salvage.take_from_log(best, &own);
+        let logged_after = salvage.take_from_log(best);
         let others = survivors.iter().filter(|other| other.is_trusted);
         let others = others.flat_map(|other| other.spare.iter().chain([&other.remains]));
         let others = others.filter(|remains| !std::ptr::eq(*remains, &raw const best.remains));
         let others: Vec<_> = others.map(|remains| (remains.applied(), remains.keys())).collect();
         for (applied, theirs) in &others {
             if (logged_after..=best.last.index).contains(&applied.index) {
-                salvage.take_ranges(best, &own, theirs)?;
+                salvage.take_ranges(best, theirs)?;
             }
         }
         for (_, theirs) in &others {
@@ -99,8 +103,8 @@ impl Salvage {
     pub(crate) fn copy(&self, best: &Survivor, state: &State) -> Result<(), Box<dyn std::error::Error>> {
         let mut staging = Staging::begin(state, best.applied)?;
         Remains::of(&best.state).copy_meta(&mut staging)?;
-        let (own, all, mut batch, mut bytes) = (best.remains.keys(), (Bytes::new(), None), Vec::new(), 0);
-        for row in own.read(&all) {
+        let (all, mut batch, mut bytes) = ((Bytes::new(), None), Vec::new(), 0);
+        for row in self.own.read(&all) {
             match row? {
                 (key, _) if self.found.contains_key(&key) || self.keys.contains_key(&key) => {}
                 (key, Remnant::Whole(record)) => {
@@ -124,11 +128,11 @@ impl Salvage {
     }
 
     /// Returns the index after which the log has shown all changes.
-    fn take_from_log(&mut self, best: &Survivor, own: &RemainingKeys) -> LogIndex {
+    fn take_from_log(&mut self, best: &Survivor) -> LogIndex {
         let mut last = BTreeMap::new();
         let read = best.read_applied(|entry| {
             for effect in entry.key_effects() {
-                if self.keys.contains_key(effect.key()) || own.may_be_lost(effect.key()) {
+                if self.keys.contains_key(effect.key()) || self.own.may_be_lost(effect.key()) {
                     let record = match effect {
                         // The copy frees the buffer of the whole read.
                         Effect::Put { value, meta, .. } => Some(
@@ -149,12 +153,7 @@ impl Salvage {
     }
 
     /// Fills the lost ranges from a state that differs only by entries of the log.
-    fn take_ranges(
-        &mut self,
-        best: &Survivor,
-        own: &RemainingKeys,
-        theirs: &RemainingKeys,
-    ) -> Result<(), ReadError> {
+    fn take_ranges(&mut self, best: &Survivor, theirs: &RemainingKeys) -> Result<(), ReadError> {
         let ranges = std::mem::take(&mut self.ranges);
         for (from, to) in &ranges {
             let doubtful = self.keys.range(from.clone()..to.clone()).filter(|(_, id)| id.is_none());
@@ -162,14 +161,14 @@ impl Salvage {
             for row in theirs.read(&(from.clone(), Some(to.clone()))) {
                 let (key, remnant) = row?;
                 deleted.remove(&key);
-                if self.found.contains_key(&key) || !own.may_be_lost(&key) {
+                if self.found.contains_key(&key) || !self.own.may_be_lost(&key) {
                     continue;
                 }
                 // A later write is among the entries that will be applied.
                 let is_due = |id: WriteId| id.version <= best.state.version();
                 match remnant {
                     Remnant::Whole(record) if is_due(record.id) => self.settle(key, Some(record)),
-                    Remnant::NoValue(id) if is_due(id) && !is_whole(own, &key)? => {
+                    Remnant::NoValue(id) if is_due(id) && !is_whole(&self.own, &key)? => {
                         self.keys.insert(key, Some(id));
                     }
                     _ => {}

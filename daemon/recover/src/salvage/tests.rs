@@ -43,6 +43,11 @@ fn survivor(path: &Path, later: u64, rows_at: Option<usize>, values_at: Option<u
     (0..later).for_each(|index| state.apply(&[entry(2 + index, std::iter::empty().collect())]).unwrap());
     state.persist().unwrap();
     drop((state, data_dir));
+    damage(path, rows_at, values_at);
+    Survivor::open(path, path).unwrap()
+}
+
+fn damage(path: &Path, rows_at: Option<usize>, values_at: Option<usize>) {
     let files = fs::read_dir(path.join("state/state-1")).unwrap().map(|file| file.unwrap().path());
     let mut tables: Vec<_> = files.filter(|file| file.extension().is_some_and(|it| it == "table")).collect();
     tables.sort_by_key(|table| table.metadata().unwrap().len());
@@ -54,7 +59,6 @@ fn survivor(path: &Path, later: u64, rows_at: Option<usize>, values_at: Option<u
         }
         fs::write(table, bytes).unwrap();
     }
-    Survivor::open(path, path).unwrap()
 }
 
 /// Recovers from the first survivor, checks that exactly the listed keys are missing, and returns their number.
@@ -100,4 +104,14 @@ fn a_state_with_an_empty_mark_is_not_trusted_but_can_be_salvaged() {
     let marked = Survivor::open(dir.path(), dir.path()).unwrap();
     assert!(marked.has_bad_blocks && marked.check_trusted().is_err());
     assert!((1..KEYS / 3).contains(&recover(&[marked])));
+}
+
+#[test]
+fn a_block_that_fails_after_the_plan_fails_the_copy() {
+    let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let best = survivor(dir.path(), 0, Some(10), None);
+    let salvage = Salvage::plan(&best, &[]).unwrap();
+    damage(dir.path(), Some(70), None);
+    let state = State::open(to.path(), Options::default()).unwrap();
+    assert!(salvage.copy(&best, &state).is_err());
 }
