@@ -44,7 +44,7 @@ pub(crate) struct Survivor {
     pub(crate) state_doubt: Option<String>,
     /// The keys that belong to the state.
     pub(crate) remains: Remains,
-    /// The node's own keys, if the state is a substitute with others.
+    /// The node's own keys, if the state is a substitute with others, and unless they may be wrong.
     pub(crate) spare: Option<Remains>,
     /// Whether members, settings, leases or users of the state may be missing or outdated.
     pub(crate) is_meta_lost: bool,
@@ -98,7 +98,7 @@ impl Survivor {
 
     /// Opens a directory with one of `others` that its log continues, else with an empty state if its log has all
     /// entries, else with what is left of its own.
-    fn substitute(path: &Path, scratch: &Path, others: &[State]) -> Option<Self> {
+    pub(crate) fn substitute(path: &Path, scratch: &Path, others: &[State]) -> Option<Self> {
         let open = |state: &State| {
             let mut own = None;
             let survivor = Self::open_with(path, scratch, |dir| {
@@ -110,7 +110,8 @@ impl Survivor {
         let place = tempfile::tempdir_in(scratch).ok()?;
         let empty = State::open(place.path(), Options::default()).ok()?;
         let mut continued = others.iter().chain([&empty]).filter_map(open).filter(|it| it.log.is_some());
-        if let Some(survivor) = continued.next() {
+        if let Some(mut survivor) = continued.next() {
+            survivor.spare.take_if(|own| own.may_be_wrong());
             return Some(Self { _substitute: Some(place), ..survivor });
         }
         let (mut own, mut is_whole) = (None, false);
@@ -123,6 +124,7 @@ impl Survivor {
         });
         let (survivor, remains) = (survivor.ok()?, own?);
         Some(Self {
+            is_trusted: !remains.may_be_wrong(),
             remains,
             has_bad_blocks: true,
             is_meta_lost: !is_whole,
@@ -161,13 +163,14 @@ impl Survivor {
         let state = open_state(&data_dir.state())?;
         let damage = state.find_damage().unwrap_or_else(|error| Some(error.to_string()));
         let (has_bad_blocks, is_marked) = (damage.is_some(), state.is_marked_damaged());
-        let may_differ = state.is_marked_differing().unwrap_or(true);
+        let remains = Remains::of(&state);
+        let is_trusted = if has_bad_blocks { !remains.may_be_wrong() } else { !is_marked };
         let applied = state.applied();
         let mut survivor = Self {
             path: path.to_owned(),
             node: identity.node,
             cluster: membership.cluster,
-            remains: Remains::of(&state),
+            remains,
             spare: None,
             is_meta_lost: false,
             state,
@@ -178,7 +181,7 @@ impl Survivor {
             is_older_copy: data_dir.is_older_copy(),
             state_doubt: damage.or_else(|| is_marked.then(|| "its node had found that".to_owned())),
             has_bad_blocks,
-            is_trusted: !may_differ && (has_bad_blocks || !is_marked),
+            is_trusted,
             log: None,
             written: last_written(&data_dir.log(), &path.join("node.json")),
             unapplied: Vec::new(),

@@ -21,6 +21,8 @@ const RESULTS: (&[u8], &[u8]) = (b"r", b"s");
 pub struct Remains {
     snapshot: Snapshot,
     applied: EntryId,
+    /// Whether its mark says that it may differ, or cannot be read.
+    may_differ: bool,
 }
 
 /// The keys of [`Remains`].
@@ -42,7 +44,8 @@ impl Remains {
     /// Takes the database as it is now.
     #[must_use]
     pub fn of(state: &State) -> Self {
-        Self { snapshot: state.store().database().snapshot(), applied: state.applied() }
+        let may_differ = state.is_marked_differing().unwrap_or(true);
+        Self { snapshot: state.store().database().snapshot(), applied: state.applied(), may_differ }
     }
 
     /// Opens the database of a state that cannot be opened itself. Nothing else may use it meanwhile.
@@ -57,7 +60,18 @@ impl Remains {
         let directory = state_dir.database(number);
         let snapshot =
             Database::open(directory.files(), directory.path(), Options::default().of_tables())?.snapshot();
-        Ok(Self { applied: format::split_note(snapshot.note())?.0, snapshot })
+        let may_differ = state_dir.is_marked_differing(number).unwrap_or(true);
+        Ok(Self { applied: format::split_note(snapshot.note())?.0, snapshot, may_differ })
+    }
+
+    /// Whether even the readable rows may be wrong: the state was marked as differing, or is damaged behind valid
+    /// checksums. This reads all tables, including those after a damaged one.
+    #[must_use]
+    pub fn may_be_wrong(&self) -> bool {
+        let is_known = || self.may_differ || self.snapshot.is_inconsistent();
+        let mut left = self.snapshot.table_numbers();
+        while !is_known() && !matches!(self.snapshot.verify_next(&mut left), Ok(None)) {}
+        is_known()
     }
 
     /// The last applied entry.

@@ -115,3 +115,13 @@ fn a_block_that_fails_after_the_plan_fails_the_copy() {
     let state = State::open(to.path(), Options::default()).unwrap();
     assert!(salvage.copy(&best, &state).is_err());
 }
+
+#[test]
+fn the_mark_of_a_state_counts_for_its_substitute() {
+    let (dir, scratch) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    drop(survivor(dir.path(), 0, None, None));
+    let is_trusted = || Survivor::substitute(dir.path(), scratch.path(), &[]).unwrap().is_trusted;
+    assert!(is_trusted());
+    fs::write(dir.path().join("state/state-1.damaged"), "").unwrap();
+    assert!(!is_trusted());
+}
