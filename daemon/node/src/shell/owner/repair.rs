@@ -266,13 +266,8 @@ impl Owner {
     }
 
     fn lenders(&self) -> Vec<NodeId> {
-        let Node { id, routes, topology, .. } = &*self.node;
         let members = self.replica.configuration().members().map(|member| member.node);
-        members
-            .filter(|node| {
-                node != id && routes.is_connected(*node) && !topology.speaks_below(*node, ROW_REPAIR)
-            })
-            .collect()
+        members.filter(|&node| self.replica.peer_speaks(node, ROW_REPAIR)).collect()
     }
 
     /// Has the other members keep the views that this node needs now, or in its next attempt.

@@ -121,6 +121,13 @@ impl<M: Machine> Replica<M> {
         matches!(&self.role, Role::Leader(leader) if leader.promotion_lag(&self.core, node).is_none())
     }
 
+    /// Whether the link to a peer is open, and is known to have at least this protocol version.
+    #[must_use]
+    pub fn peer_speaks(&self, node: NodeId, protocol: u16) -> bool {
+        self.core.links.contains(&node)
+            && self.core.peer_protocols.get(&node).is_some_and(|&spoken| spoken >= protocol)
+    }
+
     /// The sizes of this replica's queues and caches.
     pub fn load(&self) -> Load {
         let in_flight = match &self.role {

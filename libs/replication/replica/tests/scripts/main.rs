@@ -350,3 +350,14 @@ fn among_copies_a_voter_campaigns_without_announcements_if_its_log_has_all_voter
     assert!(contends("> copies\n"));
     assert!(!contends("> start 3\n> copies\n"));
 }
+
+#[test]
+fn a_peer_speaks_a_protocol_only_once_its_link_has_said_so() {
+    let mut cluster = Cluster::new(2, None);
+    for (command, speaks) in
+        [("status", false), ("speak 2 5", false), ("speak 2 6", true), ("disconnect 1 2", false)]
+    {
+        run(&mut cluster, command);
+        assert_eq!(cluster.peer_speaks(node("1"), node("2"), 6), speaks, "{command}");
+    }
+}

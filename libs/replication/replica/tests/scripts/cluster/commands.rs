@@ -48,6 +48,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn peer_speaks(&mut self, id: NodeId, peer: NodeId, protocol: u16) -> bool {
+        self.node(id).replica.peer_speaks(peer, protocol)
+    }
+
     pub(crate) fn command(&mut self, id: NodeId, command: Command) {
         self.command_as(id, None, command);
     }
