@@ -111,11 +111,14 @@ fn judge(mut bytes: Vec<u8>) -> io::Result<Checked> {
     let resembles = |found: &[u8], word: &[u8]| {
         found.iter().zip(word).filter(|(found, expected)| found != expected).count() <= MAX_WRONG_BYTES
     };
+    // Other text may resemble the name, as a URL does. Damage hardly hits the name and both ends of an object.
+    let is_json = bytes.starts_with(b"{") || bytes.trim_ascii_end().ends_with(b"}");
+    let is_name = |name: &[u8]| name == JSON_NAME || (is_json && resembles(name, JSON_NAME));
     let mut names = bytes[..bytes.len().min(MAX_NAME_END)].windows(JSON_NAME.len());
     // The line is at one place, unless an editor has dropped or changed its end.
     let mut heads =
         bytes[bytes.len().saturating_sub(LINE_HEAD.len() + DIGITS + 2)..].windows(LINE_HEAD.len());
-    if !names.any(|name| resembles(name, JSON_NAME)) && !heads.any(|head| resembles(head, LINE_HEAD)) {
+    if !names.any(is_name) && !heads.any(|head| resembles(head, LINE_HEAD)) {
         return Ok(Checked { content: bytes, condition: Condition::Unprotected });
     }
     // At these sizes, CRC32C tells one flipped bit from two.
