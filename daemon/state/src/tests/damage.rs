@@ -231,7 +231,7 @@ fn a_view_from_before_the_state_knew_any_members_is_not_comparable() {
 fn an_empty_mark_cannot_be_refuted() {
     let dir = tempdir().expect("a directory");
     let state = open(dir.path());
-    std::fs::write(dir.path().join(format!("state-{}.damaged", state.database())), "").expect("write");
+    fs::write(dir.path().join(format!("state-{}.damaged", state.database())), "").expect("write");
     assert!(state.is_marked_differing().expect("readable"));
     state.mark_damaged(state.database()).expect("noted");
     assert!(state.is_marked_differing().expect("readable"), "bad blocks do not explain it");
