@@ -363,7 +363,7 @@ impl Election {
 fn describe(degraded: &Degraded) -> String {
     match degraded {
         Degraded::NoQuorum { heard, needed } => {
-            format!("only {heard} of the {needed} members needed for a quorum answer")
+            format!("only {heard} of the {needed} members needed for a quorum answer and reach this node")
         }
         Degraded::DiskFull => "the disk is nearly full, and another node has free space".to_owned(),
         Degraded::LogUnreadable => "the log cannot be read for a member that lags".to_owned(),

@@ -386,7 +386,7 @@ pub enum Damage {
 /// Why a leader is degraded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Degraded {
-    /// Too few members have answered for this long.
+    /// Too few members answer, and can pass writes to the leader.
     NoQuorum {
         /// Voters heard, this node included if it is one.
         heard: usize,

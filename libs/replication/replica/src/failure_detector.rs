@@ -10,7 +10,8 @@
 //! life. A single node's suspicion has no effect, and a node does not count its own pause as silence of the
 //! leader.
 //!
-//! A leader that is heard, but to which the shell can open no connection for writes, is suspected too.
+//! A leader that is heard, but to which the shell can open no connection for writes, is suspected too. It is told of that,
+//! and steps down if the voters that answer it and reach it are no quorum.
 //!
 //! This affects liveness only. A leader that was merely slow is fenced by its successor's epoch.
 
@@ -104,6 +105,11 @@ impl FailureDetector {
         }
     }
 
+    /// Whether another node has recently announced that it suspects the leader.
+    pub(crate) fn has_suspicion_of(&self, node: NodeId, now: Timestamp) -> bool {
+        self.suspicions.get(&node).is_some_and(|&announced| now.since(announced) <= SUSPICION_LIFETIME)
+    }
+
     /// The time since the last tick.
     pub(crate) const fn since_tick(&self, now: Timestamp) -> Duration {
         now.since(self.ticked)
@@ -150,8 +156,8 @@ impl FailureDetector {
             self.announced = Some(core.now);
             let epoch = core.promise;
             let others = core.configuration().voters.iter().map(|voter| voter.node);
-            let others: Vec<_> =
-                others.filter(|&node| node != epoch.node() && core.links.contains(&node)).collect();
+            let is_told = |node| node != epoch.node() || self.is_unreachable;
+            let others: Vec<_> = others.filter(|&node| is_told(node) && core.links.contains(&node)).collect();
             for node in others {
                 core.out.send(node, PeerMessage::Doubt { epoch });
             }
@@ -199,12 +205,7 @@ impl FailureDetector {
         {
             return;
         }
-        let suspects = |node: NodeId| {
-            let announced = self.suspicions.get(&node);
-            node == core.me
-                || announced.is_some_and(|&announced| core.now.since(announced) <= SUSPICION_LIFETIME)
-        };
-        if core.configuration().is_quorum(suspects) {
+        if core.configuration().is_quorum(|node| node == core.me || self.has_suspicion_of(node, core.now)) {
             self.deposed = Some(core.now);
             core.out.notice(Notice::Depose { epoch: core.promise });
         }

@@ -14,6 +14,7 @@ use crate::admission::{InFlightValues, value_bytes};
 use crate::comparison::Comparison;
 use crate::core::Core;
 use crate::effects::{Degraded, Notice, Reply, Token};
+use crate::failure_detector::FailureDetector;
 use crate::machine::{Machine, Request};
 use crate::pace::Pace;
 use crate::progress::{Phase, Progress};
@@ -320,7 +321,7 @@ impl Leader {
         }
     }
 
-    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>) {
+    pub(crate) fn tick<M: Machine>(&mut self, core: &mut Core<M>, detector: &FailureDetector) {
         let (now, settings, timeout) = (core.now, &core.settings, core.append_timeout());
         self.progress.values_mut().for_each(|progress| progress.await_arrival(now));
         for progress in self.progress.values_mut().filter(|progress| progress.is_stuck(now, timeout)) {
@@ -335,7 +336,7 @@ impl Leader {
             self.send_heartbeats(core);
         }
         self.check_pace(core);
-        self.check_own_health(core);
+        self.check_own_health(core, detector);
     }
 
     pub(crate) fn send_heartbeats<M: Machine>(&mut self, core: &mut Core<M>) {
@@ -386,7 +387,7 @@ impl Leader {
     }
 
     /// Reports a leader without a quorum or without space, and one whose log stalls while no quorum is ahead of it.
-    fn check_own_health<M: Machine>(&mut self, core: &mut Core<M>) {
+    fn check_own_health<M: Machine>(&mut self, core: &mut Core<M>, detector: &FailureDetector) {
         let silence = core.settings.quorum_silence;
         let configuration = core.configurations.latest();
         let needed = configuration.quorum();
@@ -394,8 +395,10 @@ impl Leader {
             return;
         }
         let is_heard = |peer: &Progress| peer.silence(core.now) < silence;
-        let heard =
-            configuration.count(|voter| voter == core.me || self.progress.get(&voter).is_some_and(is_heard));
+        let takes_part = |voter| {
+            self.progress.get(&voter).is_some_and(is_heard) && !detector.has_suspicion_of(voter, core.now)
+        };
+        let heard = configuration.count(|voter| voter == core.me || takes_part(voter));
         let is_excused = core.now.since(self.resumed) < silence;
         let degraded = match core.syncs.waiting(core.now) {
             _ if heard < needed => Degraded::NoQuorum { heard, needed },

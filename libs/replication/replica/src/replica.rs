@@ -303,7 +303,7 @@ impl<M: Machine> Replica<M> {
         match &mut self.role {
             Role::Follower => {}
             Role::Candidate(candidate) => candidate.tick(&mut self.core, &self.puller),
-            Role::Leader(leader) => leader.tick(&mut self.core),
+            Role::Leader(leader) => leader.tick(&mut self.core, &self.detector),
         }
         self.core.machine.tick(self.core.now);
         self.tick_membership();
