@@ -84,7 +84,7 @@ pub use restore::{Progress, Staging};
 pub use row_cache::Need;
 pub use salvage::{RemainingKeys, Remains, Remnant};
 pub use scrub::{Scrub, Scrubbed};
-pub use snapshot::SnapshotSource;
+pub use snapshot::{LostValue, SnapshotSource};
 pub use view::{HistoryError, KeyVersion, Page, Values, View};
 
 use access::AppliedAccess;

@@ -8,7 +8,7 @@ use crate::error::ApplyError;
 use crate::format::META;
 use crate::ledger::Ledger;
 use crate::reclaim::Pace;
-use crate::snapshot::{StoredRow, Table};
+use crate::snapshot::{LostValue, StoredRow, Table};
 use crate::store::{RowWriter, Store};
 
 /// The number of files of values after which rows are committed, however few they are.
@@ -65,6 +65,11 @@ impl Loader {
             self.commit()?;
         }
         Ok(is_due)
+    }
+
+    /// Adds the row of a lost value, in its turn.
+    pub(crate) fn add_lost(&mut self, lost: &LostValue) {
+        self.out.put_lost(lost);
     }
 
     /// Makes the rows the durable state after the identity.

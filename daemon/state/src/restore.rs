@@ -12,7 +12,7 @@ use quorumkv_protocol::peer::{SnapshotChunk, SnapshotPosition};
 use crate::error::{ApplyError, InstallError, RestoreError};
 use crate::format::{self, Malformed, MetaRow};
 use crate::load::Loader;
-use crate::snapshot::{self, StoredRow, Table};
+use crate::snapshot::{self, LostValue, StoredRow, Table};
 use crate::store::Store;
 use crate::{Fill, Record, Shared, State};
 
@@ -110,6 +110,17 @@ impl Staging {
         }
         self.next.clone_from(next);
         Ok(if next.is_some() { Progress::Continues } else { Progress::Complete })
+    }
+
+    /// Stores a row without its value, in place of a chunk, if it is the next one.
+    #[must_use]
+    pub fn write_lost(&mut self, lost: &LostValue) -> Progress {
+        if lost.position.snapshot != self.identity || self.next.as_ref() != Some(&lost.position.cursor) {
+            return Progress::Ignored;
+        }
+        self.loader.add_lost(lost);
+        self.next = Some(lost.next_cursor());
+        Progress::Continues
     }
 
     /// Stores keys from a source that has no chunks, such as a backup. Each key must be valid, occur once, and be

@@ -17,14 +17,14 @@
 //! the cursor before its first row.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kvd_storage_engine::{Access, Direction, Keyspace, Scan, successor};
+use kvd_storage_engine::{Access, Address, Direction, Keyspace, Scan, successor};
 use quorumkv_protocol::peer::{Digest, SnapshotChunk, SnapshotPosition};
 use quorumkv_protocol::{EntryId, Version};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::{ChunkError, ReadError};
 use crate::format::{
-    self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, LOST, META, Malformed, MetaRow, PAST,
+    self, CHANGES, ChangeId, ChangeRow, DATA, DataRow, LOST, META, Malformed, MetaRow, PAST, StoredValue,
 };
 use crate::store::is_key;
 use crate::{Record, State, View};
@@ -71,6 +71,26 @@ impl SnapshotSource {
     }
 }
 
+/// An intact row whose value is damaged. A copy of the state can keep it, so that its key goes on failing there.
+#[derive(Debug)]
+pub struct LostValue {
+    /// The position of the chunk that would begin with it.
+    pub(crate) position: SnapshotPosition,
+    pub(crate) keyspace: Keyspace,
+    pub(crate) key: Bytes,
+    /// With a [lost address](Address::lost).
+    pub(crate) row: DataRow,
+    next: Bytes,
+}
+
+impl LostValue {
+    /// The cursor after its row.
+    #[must_use]
+    pub fn next_cursor(&self) -> Bytes {
+        self.next.clone()
+    }
+}
+
 impl View {
     /// Like [`SnapshotSource::chunk`], but it ends before the first row that cannot be read. The view of another
     /// replica after the same entry can continue from there.
@@ -89,6 +109,31 @@ impl View {
             next => next?,
         };
         Ok(self.chunk_of(cursor, data.freeze(), next))
+    }
+
+    /// The row at which a [readable chunk](Self::readable_chunk) cannot begin, if only its value is damaged.
+    #[must_use]
+    pub fn lost_value(&self, cursor: &[u8]) -> Option<LostValue> {
+        let (tag, after) = cursor.split_first().map_or((0, cursor), |(&tag, key)| (tag, key));
+        let keyspace = Keyspace(tag.into());
+        if self.has_recent() || !matches!(keyspace, DATA | PAST) {
+            return None;
+        }
+        let mut rows = self.replicated_rows(keyspace, after);
+        let (key, mut row) = loop {
+            let (key, stored) = rows.next_row().ok()??;
+            if keyspace == DATA || format::decode_past_key(key).ok()?.1 >= self.settings().compacted {
+                break (Bytes::copy_from_slice(key), DataRow::decode(stored).ok()?);
+            }
+        };
+        let is_damaged = self.value_once(row.value.clone()).is_err_and(|error| error.is_damage());
+        match &mut row.value {
+            StoredValue::Logged { address, .. } if is_damaged => *address = Address::lost(address.length),
+            StoredValue::Inline(_) | StoredValue::Logged { .. } => return None,
+        }
+        let position = SnapshotPosition { snapshot: self.applied(), cursor: Bytes::copy_from_slice(cursor) };
+        let next = Bytes::from([&[tag][..], &key[..]].concat());
+        Some(LostValue { position, keyspace, key, row, next })
     }
 
     fn chunk_of(&self, cursor: &[u8], data: Bytes, next: Option<Bytes>) -> SnapshotChunk {

@@ -13,6 +13,21 @@ pub struct Address {
     pub length: u32,
 }
 
+impl Address {
+    /// Stands for a value of this length that the database does not have. Reading it fails as damage, and it must not
+    /// be released.
+    #[must_use]
+    pub const fn lost(length: u32) -> Self {
+        Self { ordinal: u64::MAX, length }
+    }
+
+    /// Whether it stands for a [lost](Self::lost) value.
+    #[must_use]
+    pub const fn is_lost(self) -> bool {
+        self.ordinal == u64::MAX
+    }
+}
+
 /// How a keyspace is used.
 #[derive(Clone, Copy, Debug)]
 pub struct Schema {

@@ -87,7 +87,12 @@ impl Snapshot {
         let row = segment.map(|segment| segment.table.find(&address.ordinal.to_be_bytes(), access));
         let value = row.transpose()?.flatten().and_then(|(block, row)| block.owned_value(row));
         value.filter(|value| value.len() == address.length as usize).ok_or_else(|| {
-            Error::damaged(&self.context.directory, format!("value {} is missing", address.ordinal))
+            let what = if address.is_lost() {
+                "a bad block has destroyed the value".to_owned()
+            } else {
+                format!("value {} is missing", address.ordinal)
+            };
+            Error::damaged(&self.context.directory, what)
         })
     }
 

@@ -3,6 +3,8 @@
 //! All replicas have the same rows after one entry. So the copy takes each row from this node's view after that entry,
 //! or else from another member's. It then catches up from the log, and replaces the state at exactly its last entry.
 //! The replica notices nothing of that.
+//!
+//! A value that no member has stays lost in the copy. Such a copy replaces the state only if it has gained other rows.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -10,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kvd_state::{Progress, Staging, State, View};
+use kvd_state::{LostValue, Progress, Staging, State, View};
 use quorumkv_links::log::{mark, read_entries};
 use quorumkv_protocol::NodeId;
 use quorumkv_protocol::mutation::Mutation;
@@ -53,22 +55,38 @@ pub(crate) struct Rebuild {
     pub(crate) log: wal::Reader,
 }
 
+/// What follows a cursor.
+enum Piece {
+    Rows(SnapshotChunk),
+    Lost(LostValue),
+}
+
+/// What a pass over the rows has met.
+#[derive(Default)]
+struct Findings {
+    /// Whether another member had rows that this node cannot read.
+    has_borrowed: bool,
+    /// Describes the first value that no member had.
+    lost: Option<String>,
+}
+
+impl Findings {
+    /// Fails if a copy would lack the same values as the state. Returns the first value that it lacks.
+    fn check_gain(self) -> Result<Option<String>, RebuildError> {
+        match self.lost {
+            Some(what) if !self.has_borrowed => Err(RebuildError::NoCopy { cursor: Bytes::new(), what }),
+            lost => Ok(lost),
+        }
+    }
+}
+
 impl Rebuild {
-    /// Makes the copy. If the last attempt has ended at a `hole`, nothing is written unless the rows from there on can
-    /// be had now. Blocks.
+    /// Makes the copy. If the last attempt has ended at a `hole`, nothing is written unless the rows from there on give
+    /// a better copy now. Blocks.
     pub(crate) fn run(mut self, hole: Option<Bytes>) -> Result<Rebuilt, RebuildError> {
-        let mut next = hole;
-        while let Some(cursor) = next {
-            next = self.chunk(cursor)?.next;
-        }
-        let mut staging = Staging::begin(self.node.state(), self.view.applied())?;
-        while let Some(position) = staging.position() {
-            if staging.write(&self.chunk(position.cursor)?)? == Progress::Ignored {
-                return Err(RebuildError::Obsolete);
-            }
-        }
+        let (staging, lost) = self.copy_rows(hole)?;
         let Self { node, view, log, .. } = self;
-        let mut copy = Rebuilt { database: view.database(), staging, log };
+        let mut copy = Rebuilt { database: view.database(), staging, log, lost };
         drop(view);
         for _ in 0..MAX_CATCH_UPS {
             catch_up(&mut copy, node.state())?;
@@ -80,17 +98,52 @@ impl Rebuild {
         Ok(copy)
     }
 
-    fn chunk(&mut self, cursor: Bytes) -> Result<SnapshotChunk, RebuildError> {
+    /// Copies the view. Also returns the first value that the copy lacks.
+    fn copy_rows(&mut self, hole: Option<Bytes>) -> Result<(Staging, Option<String>), RebuildError> {
+        let (mut next, mut findings) = (hole, Findings::default());
+        while let Some(cursor) = next {
+            next = match self.piece(cursor, &mut findings)? {
+                Piece::Rows(chunk) => chunk.next,
+                Piece::Lost(lost) => Some(lost.next_cursor()),
+            };
+        }
+        findings.check_gain()?;
+        let mut staging = Staging::begin(self.node.state(), self.view.applied())?;
+        let mut findings = Findings::default();
+        while let Some(position) = staging.position() {
+            let progress = match self.piece(position.cursor, &mut findings)? {
+                Piece::Rows(chunk) => staging.write(&chunk)?,
+                Piece::Lost(lost) => staging.write_lost(&lost),
+            };
+            if progress == Progress::Ignored {
+                return Err(RebuildError::Obsolete);
+            }
+        }
+        Ok((staging, findings.check_gain()?))
+    }
+
+    fn piece(&mut self, cursor: Bytes, findings: &mut Findings) -> Result<Piece, RebuildError> {
         if self.node.stopping.is_cancelled() {
             return Err(RebuildError::Obsolete);
         }
-        self.view.readable_chunk(&cursor, CHUNK_BYTES).or_else(|error| {
-            self.fetch(&cursor).ok_or_else(|| RebuildError::NoCopy { cursor, what: error.to_string() })
-        })
+        let what = match self.view.readable_chunk(&cursor, CHUNK_BYTES) {
+            Ok(chunk) => return Ok(Piece::Rows(chunk)),
+            Err(error) => error.to_string(),
+        };
+        // After the first loss, the members have had the time to reach their views.
+        if let Some(chunk) = self.fetch(&cursor, if findings.lost.is_some() { 1 } else { MAX_ROUNDS }) {
+            findings.has_borrowed = true;
+            return Ok(Piece::Rows(chunk));
+        }
+        let Some(lost) = self.view.lost_value(&cursor) else {
+            return Err(RebuildError::NoCopy { cursor, what });
+        };
+        findings.lost.get_or_insert(what);
+        Ok(Piece::Lost(lost))
     }
 
-    fn fetch(&mut self, cursor: &Bytes) -> Option<SnapshotChunk> {
-        for round in 0..MAX_ROUNDS {
+    fn fetch(&mut self, cursor: &Bytes, rounds: u32) -> Option<SnapshotChunk> {
+        for round in 0..rounds {
             if round > 0 && !self.peers.is_empty() && !self.node.stopping.is_cancelled() {
                 sleep(ROUND_PAUSE);
             }
@@ -132,7 +185,7 @@ impl Rebuild {
 
 /// Makes the copy durable, with all entries that the state has applied by now.
 pub(super) fn catch_up(copy: &mut Rebuilt, state: &State) -> Result<(), RebuildError> {
-    let (Rebuilt { database, staging, log }, applied) = (copy, state.applied());
+    let (Rebuilt { database, staging, log, .. }, applied) = (copy, state.applied());
     if state.database() != *database || state.faults().is_inconsistent {
         return Err(RebuildError::Obsolete);
     }

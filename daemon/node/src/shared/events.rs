@@ -130,12 +130,14 @@ pub(crate) enum Checked {
     Incomplete,
 }
 
-/// An undamaged copy of the state in a database. It may lack the last entries, which the log has.
+/// A copy of the state in a database, without bad blocks. It may lack the last entries, which the log has.
 #[derive(Debug)]
 pub(crate) struct Rebuilt {
     pub(crate) database: u64,
     pub(crate) staging: Staging,
     pub(crate) log: Reader,
+    /// Describes the first value that no member had, and that the copy lacks.
+    pub(crate) lost: Option<String>,
 }
 
 /// Why an attempt to rebuild the state has failed. The state is unchanged.

@@ -9,6 +9,8 @@
 //! | 0x04 | its lease |
 //! | 0x01 | the ordinal and the length of its value in the value log, and the value's CRC32C (u32, big-endian) |
 //! | not 0x01 | the value |
+//!
+//! The highest ordinal stands for a [lost value](crate::LostValue).
 
 use bytes::{BufMut, Bytes};
 use kvd_storage_engine::Address;
@@ -96,10 +98,11 @@ impl<V: AsRef<[u8]>> DataRow<V> {
         }
     }
 
+    /// The value in the value log that it owns.
     pub(crate) const fn address(&self) -> Option<Address> {
         match self.value {
-            StoredValue::Inline(_) => None,
-            StoredValue::Logged { address, .. } => Some(address),
+            StoredValue::Logged { address, .. } if !address.is_lost() => Some(address),
+            StoredValue::Inline(_) | StoredValue::Logged { .. } => None,
         }
     }
 

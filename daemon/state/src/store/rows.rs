@@ -8,9 +8,9 @@ use kvd_storage_engine::{self as tables, Address, Direction, Edit, Snapshot};
 use quorumkv_mutants::mutant;
 use quorumkv_protocol::Version;
 
-use crate::Record;
 use crate::batch::{Change, KeyChanges};
 use crate::format::{self, ATTACHED, CHANGES, ChangeId, ChangeRow, DATA, DataRow, LOST, PAST, StoredValue};
+use crate::{LostValue, Record};
 
 /// Changes for the keyspace `changes`.
 pub(super) type History<'a> = Vec<(ChangeId, ChangeRow<&'a [u8]>)>;
@@ -120,6 +120,15 @@ impl RowWriter {
         row.encode(&mut self.row);
         self.edit.put(DATA, key, &self.row);
         Ok(row.address())
+    }
+
+    /// Adds the row of a lost value.
+    pub(crate) fn put_lost(&mut self, LostValue { keyspace, key, row, .. }: &LostValue) {
+        if let Some(lease) = row.meta.lease.filter(|_| *keyspace == DATA) {
+            self.edit.put(ATTACHED, &format::attached_key(lease, key), &[]);
+        }
+        row.encode(&mut self.row);
+        self.edit.put(*keyspace, key, &self.row);
     }
 
     /// Adds a record that was replaced at a version, and returns its [length](DataRow::record_length).

@@ -13,7 +13,7 @@ use super::damage::{digests, flip};
 use super::history::{next_entry, start_history};
 use super::intercepted::open_intercepted;
 use super::*;
-use crate::{Cause, Staging, View};
+use crate::{Cause, Progress, Staging, View};
 
 const KEYS: usize = 300;
 
@@ -188,6 +188,61 @@ fn states_that_are_damaged_in_different_keys_rebuild_each_other() {
     drop((one, views));
     let one = open_with(dirs[0].path(), uncached());
     assert_eq!((digests(&one, 3000), one.is_marked_damaged()), (digests(&intact, 3000), false));
+}
+
+/// Replaces a state with a copy that has the rows of `lender` where it can, and otherwise lacks the values.
+fn rebuild(state: &State, lender: &State) {
+    let views = [state, lender].map(|state| state.view().expect("a view"));
+    let mut copy = Staging::begin(state, state.applied()).expect("begin");
+    while let Some(position) = copy.position() {
+        let progress = match views.iter().find_map(|view| view.readable_chunk(&position.cursor, 3000).ok()) {
+            Some(chunk) => copy.write(&chunk).expect("write"),
+            None => copy.write_lost(&views[0].lost_value(&position.cursor).expect("its row is intact")),
+        };
+        assert_ne!(progress, Progress::Ignored);
+    }
+    copy.seal_as_copy().expect("seal");
+    copy.install().expect("install");
+}
+
+#[test]
+fn a_value_without_a_good_copy_keeps_no_other_from_being_rebuilt() {
+    let dirs = [(); 3].map(|()| tempdir().expect("a directory"));
+    let [one, other, intact] = [0, 1, 2].map(|node| filled(dirs[node].path()));
+    spoil(&one, 151);
+    spoil(&other, 151);
+    let lost = failing_keys(&one);
+    spoil(&one, 31);
+    spoil(&one, 271);
+    rebuild(&one, &other);
+    drop(one);
+    let one = open_with(dirs[0].path(), uncached());
+    assert_eq!(failing_keys(&one), lost);
+    let error = one.get(key(151).as_bytes()).expect_err("it is lost");
+    assert!(error.is_damage() && error.to_string().contains(&key(151)), "{error}");
+
+    // The row moves into the history, where a member that returns can still heal it.
+    for state in [&one, &other, &intact] {
+        next_entry(state, vec![put(key(151), "new")], Vec::new());
+        state.persist().expect("persist");
+    }
+    rebuild(&one, &other);
+    rebuild(&one, &intact);
+    assert_eq!(digests(&one, 3000), digests(&intact, 3000));
+}
+
+#[test]
+fn a_lost_value_is_not_released() {
+    let dir = tempdir().expect("a directory");
+    let state = filled(dir.path());
+    spoil(&state, 151);
+    let lost = failing_keys(&state);
+    rebuild(&state, &state);
+    start_history(&state, false);
+    next_entry(&state, lost.into_iter().map(|number| delete(key(number))).collect(), Vec::new());
+    state.persist().expect("persist");
+    settle(&state, Pace::Full);
+    assert_eq!((failing_keys(&state), state.faults().is_inconsistent), (Vec::new(), false));
 }
 
 #[cfg(debug_assertions)]

@@ -34,6 +34,9 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_RATIO: u32 = 4;
 const MIN_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// An attempt that lacks rows spends about this long waiting for the members, which needs no pause.
+const ASKING_TIME: Duration = Duration::from_secs(2);
+
 /// The bytes that a check reads before it looks whether the node stops.
 const CHECK_BYTES: u64 = 64 << 20;
 
@@ -78,6 +81,8 @@ struct Attempt {
     at: EntryId,
     started: Instant,
     answers: SyncSender<Answer>,
+    /// The first value that its copy lacks.
+    lost: Option<String>,
 }
 
 impl Repair {
@@ -289,7 +294,7 @@ impl Owner {
             return;
         }
         let (sender, answers) = sync_channel(QUEUED_ANSWERS);
-        self.repair.attempt = Some(Attempt { at: view.applied(), started, answers: sender });
+        self.repair.attempt = Some(Attempt { at: view.applied(), started, answers: sender, lost: None });
         let rebuild = Rebuild {
             node: Arc::clone(&self.node),
             view: view.clone(),
@@ -308,7 +313,10 @@ impl Owner {
         match copy {
             _ if database != self.damage.database => {}
             Ok(copy) if self.repair.condition == Condition::Tolerated => {
-                self.applier.submit(Job::Replace(copy))
+                if let Some(attempt) = &mut self.repair.attempt {
+                    attempt.lost.clone_from(&copy.lost);
+                }
+                self.applier.submit(Job::Replace(copy));
             }
             Ok(_) => self.repair.attempt = None,
             Err(error) => self.on_state_replaced(Err(error)),
@@ -316,8 +324,9 @@ impl Owner {
     }
 
     pub(super) fn on_state_replaced(&mut self, result: Result<(), RebuildError>) {
-        let took = self.repair.attempt.take().map_or(Duration::ZERO, |attempt| attempt.started.elapsed());
-        let Err(error) = result else { return self.rebuilt() };
+        let attempt = self.repair.attempt.take();
+        let took = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.started.elapsed());
+        let Err(error) = result else { return self.rebuilt(attempt.and_then(|attempt| attempt.lost)) };
         let failure = error.to_string();
         if failure != self.repair.failure {
             tracing::warn!("cannot rebuild the damaged state yet: {failure}");
@@ -326,18 +335,28 @@ impl Owner {
         self.repair.retry_at = Instant::now() + MIN_RETRY_PAUSE;
         match error {
             // The next attempt begins there, and writes nothing while the rows are missing.
-            RebuildError::NoCopy { cursor, .. } => self.repair.hole = Some(cursor),
+            RebuildError::NoCopy { cursor, .. } => {
+                if cursor.is_empty() {
+                    self.repair.retry_at += took.saturating_sub(ASKING_TIME) * RETRY_PAUSE_RATIO;
+                }
+                self.repair.hole = Some(cursor);
+            }
             _ => self.repair.retry_at += took * RETRY_PAUSE_RATIO,
         }
     }
 
-    fn rebuilt(&mut self) {
+    fn rebuilt(&mut self, lost: Option<String>) {
         let was_wrong = self.repair.is_wrong();
         let early = self.follow_database();
         if was_wrong {
             // That was found during the last step, and the copy has the same rows.
             self.repair.condition = Condition::Wrong;
             self.record_damage(State::mark_differing);
+        } else if let Some(what) = lost {
+            tracing::warn!("the damaged state was rebuilt, except for values that no member has: {what}");
+            (self.repair.condition, self.repair.hole) = (Condition::Tolerated, Some(Bytes::new()));
+            self.node.state().tolerate_damage();
+            self.resume(false);
         } else {
             tracing::info!("the damaged state was rebuilt");
             self.node.health.damage_repaired(Some(DamagedPart::State));
