@@ -71,6 +71,20 @@ impl Staging {
         })
     }
 
+    /// Prepares a copy to which all entries are [applied](Self::apply), from the first one on.
+    ///
+    /// # Errors
+    /// [`RestoreError::Database`], [`RestoreError::NoSpace`]
+    pub fn before_first_entry(state: &State) -> Result<Self, RestoreError> {
+        let mut staging = Self::begin(state, EntryId::ZERO)?;
+        staging.next = None;
+        staging.loader.seal().map_err(|error| staging.shared.restore_error(error))?;
+        // The first configuration is in no entry. If this is a later one, the entries replace it.
+        let begun = staging.loader.store().begin_with(&state.configuration());
+        begun.map_err(|error| staging.shared.restore_error(error))?;
+        Ok(staging)
+    }
+
     /// The last entry that the snapshot covers.
     #[must_use]
     pub const fn identity(&self) -> EntryId {

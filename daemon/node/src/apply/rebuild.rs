@@ -4,7 +4,8 @@
 //! or else from another member's. It then catches up from the log, and replaces the state at exactly its last entry.
 //! The replica notices nothing of that.
 //!
-//! A value that no member has stays lost in the copy. Such a copy replaces the state only if it has gained other rows.
+//! If no member has some row, a log with all entries gives the whole copy. Without one, a value that no member has
+//! stays lost in the copy. Such a copy replaces the state only if it has gained other rows.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -84,7 +85,13 @@ impl Rebuild {
     /// Makes the copy. If the last attempt has ended at a `hole`, nothing is written unless the rows from there on give
     /// a better copy now. Blocks.
     pub(crate) fn run(mut self, hole: Option<Bytes>) -> Result<Rebuilt, RebuildError> {
-        let (staging, lost) = self.copy_rows(hole)?;
+        let (staging, lost) = match self.copy_rows(hole) {
+            Err(RebuildError::NoCopy { what, .. }) if self.has_all_entries() => {
+                tracing::info!("rebuilding the state from the log, since no member has a good copy: {what}");
+                (Staging::before_first_entry(self.node.state())?, None)
+            }
+            copied => copied?,
+        };
         let Self { node, view, log, .. } = self;
         let mut copy = Rebuilt { database: view.database(), staging, log, lost };
         drop(view);
@@ -96,6 +103,10 @@ impl Rebuild {
             }
         }
         Ok(copy)
+    }
+
+    fn has_all_entries(&self) -> bool {
+        self.log.base() == wal::Mark::ZERO
     }
 
     /// Copies the view. Also returns the first value that the copy lacks.
@@ -135,7 +146,7 @@ impl Rebuild {
             findings.has_borrowed = true;
             return Ok(Piece::Rows(chunk));
         }
-        let Some(lost) = self.view.lost_value(&cursor) else {
+        let Some(lost) = self.view.lost_value(&cursor).filter(|_| !self.has_all_entries()) else {
             return Err(RebuildError::NoCopy { cursor, what });
         };
         findings.lost.get_or_insert(what);

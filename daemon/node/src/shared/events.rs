@@ -143,7 +143,10 @@ pub(crate) struct Rebuilt {
 /// Why an attempt to rebuild the state has failed. The state is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RebuildError {
-    #[error("no member that answers has a good copy: {what}")]
+    #[error(
+        "no member that answers has a good copy: {what}; before you delete or overwrite keys, stop the members and see \
+         what `kvd recover --dry-run` finds in their logs"
+    )]
     NoCopy { cursor: Bytes, what: String },
     #[error(transparent)]
     Store(#[from] RestoreError),

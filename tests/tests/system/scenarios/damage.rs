@@ -147,6 +147,31 @@ async fn members_that_are_all_damaged_repair_each_other() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_is_damaged_on_all_members_comes_from_their_logs() -> Result<()> {
+    let cluster = Cluster::builder().nodes(3).start_with_zookeeper().await?;
+    let mut value = vec![0; 20 << 10];
+    fastrand::fill(&mut value);
+    cluster.client().put("key", value.clone()).await?;
+    let expected = wait_identical(&cluster).await?;
+    for i in 0..3 {
+        cluster.terminate(i).await?;
+    }
+    for i in 0..3 {
+        for table in files(&database(cluster.data_dir(i))?, "table")? {
+            if let Some(at) = memmem::find(&fs::read(&table)?, &value) {
+                flip(&table, at as u64)?;
+            }
+        }
+    }
+    cluster.restart(&[0, 1, 2]).await?;
+    for i in 0..3 {
+        repaired(&cluster, i, DamagedPart::State).await?;
+    }
+    ensure!(wait_identical(&cluster).await? == expected, "something has changed");
+    Ok(cluster.end().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_manifest_is_rewritten_without_another_node() -> Result<()> {
     let cluster = Cluster::builder().nodes(1).start_with_zookeeper().await?;
     cluster.client().put("key", "value").await?;
