@@ -214,6 +214,14 @@ groups:
           summary: "{{ $labels.instance }} of {{ $labels.job }} still has a damaged state."
           runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdquarantined
 
+      - alert: KvdKeysLost
+        expr: kvd_keys_lost == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} has damaged keys of which no member has a good copy."
+          runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdkeyslost
+
   - name: keeperd
     rules:
       - alert: KeeperdNoLeader

@@ -64,6 +64,7 @@ pub(crate) struct Metrics {
     damage_repaired: Family<Part, Counter>,
     replicas_differ: Counter,
     quarantined: Gauge,
+    keys_lost: Gauge,
     absurd: Counter,
     log_records: Counter,
     log_bytes: Counter,
@@ -211,6 +212,11 @@ impl Metrics {
                 "Times that this node, as leader, found that a replica's state diverged from the majority's",
             ),
             quarantined: add(r, "quarantined", "1 while the state of this node is damaged and not used"),
+            keys_lost: add(
+                r,
+                "keys_lost",
+                "1 while this node has damaged keys without a good copy on any member",
+            ),
             absurd: add(r, "absurd_messages", "Peer messages that no correct peer sends"),
             log_records: add(r, "log_records", "Records made durable in the log"),
             log_bytes: add_bytes(r, "log", "Bytes made durable in the log"),
@@ -353,6 +359,20 @@ impl Metrics {
     /// This node repaired the damage.
     pub(crate) fn damage_repaired(&self, part: DamagedPart) {
         self.damage_repaired.get_or_create(&Part { part: part.name() }).inc();
+    }
+
+    pub(crate) fn keys_lost(&self, are_lost: bool) {
+        self.keys_lost.set(are_lost.into());
+    }
+
+    /// The gauges of a sick disk, which etcd's page has too: their names, descriptions and values.
+    pub(crate) fn disk_faults(&self) -> [(&'static str, &'static str, bool); 3] {
+        [
+            ("kvd_disk_stalled", "1 while the disk keeps this member from following", &self.disk_stalled),
+            ("kvd_quarantined", "1 while the state is damaged and not used", &self.quarantined),
+            ("kvd_keys_lost", "1 while damaged keys have no good copy on any member", &self.keys_lost),
+        ]
+        .map(|(name, help, gauge)| (name, help, gauge.get() != 0))
     }
 
     /// The connection to ZooKeeper was opened or lost.

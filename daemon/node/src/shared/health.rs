@@ -173,6 +173,18 @@ impl Health {
         is_new
     }
 
+    /// A part of the damaged state cannot be repaired. The text replaces that of the first damage.
+    pub(crate) fn keys_lost(&self, what: &str) {
+        let is_open =
+            |found: &&mut DamageRecord| found.part == DamagedPart::State && found.repaired.is_none();
+        self.metrics.keys_lost(true);
+        self.change(|published| {
+            if let Some(found) = published.damage.as_mut().filter(is_open) {
+                what.clone_into(&mut found.what);
+            }
+        });
+    }
+
     /// The states of some replicas differ, and it is impossible to tell which are right.
     pub(crate) fn set_undecided(&self, what: String) {
         self.change(|published| published.undecided = Some((what, Instant::now())));
@@ -187,6 +199,9 @@ impl Health {
     /// The damage was repaired: that of this part, or all damage.
     pub(crate) fn damage_repaired(&self, part: Option<DamagedPart>) {
         let is_of = |found: &&mut DamageRecord| part.is_none_or(|part| found.part == part);
+        if part != Some(DamagedPart::Log) {
+            self.metrics.keys_lost(false);
+        }
         self.change(|published| {
             if let Some(found) = published.damage.as_mut().filter(is_of) {
                 self.metrics.damage_repaired(found.part);

@@ -335,6 +335,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="KvdQuarantined", job="kvd", instance="a"}', value: 1}
 
+  - name: KvdKeysLost
+    interval: 1m
+    input_series:
+      - {series: 'kvd_keys_lost{job="kvd", instance="a"}', values: 1x10}
+      - {series: 'kvd_keys_lost{job="kvd", instance="b"}', values: 1x2 0x8}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="KvdKeysLost", job="kvd", instance="a"}', value: 1}
+
   - name: KeeperdNoLeader
     interval: 1m
     input_series:

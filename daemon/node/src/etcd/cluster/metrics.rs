@@ -71,6 +71,10 @@ impl NodeCluster {
         page.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the state on disk").value(state_bytes);
         page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: there is nothing to defragment")
             .value(state_bytes);
+        // etcd has no counterparts: it reports a sync only when that ends.
+        for (name, help, is_present) in metrics.disk_faults() {
+            page.gauge(name, help).value(is_present);
+        }
         let (_, free_bytes) = metrics.disk();
         // The disk is first measured a second after the start.
         if free_bytes > 0 || node.health.disk_shortage().is_some() {

@@ -328,6 +328,9 @@ impl Owner {
         let took = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.started.elapsed());
         let Err(error) = result else { return self.rebuilt(attempt.and_then(|attempt| attempt.lost)) };
         let failure = error.to_string();
+        if matches!(error, RebuildError::NoCopy { .. }) {
+            self.node.health.keys_lost(&failure);
+        }
         if failure != self.repair.failure {
             tracing::warn!("cannot rebuild the damaged state yet: {failure}");
             self.repair.failure = failure;
