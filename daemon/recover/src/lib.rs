@@ -11,6 +11,7 @@
 
 pub mod bump;
 mod copy;
+mod etcd_layout;
 mod flags;
 mod in_place;
 pub mod loader;
@@ -55,7 +56,9 @@ pub enum RecoverError {
     #[error("--address: {0}")]
     Address(#[from] HostPortError),
     /// A directory is not the data directory of a node.
-    #[error("{0} is not a data directory of kvd: give the directories with LOCK, node.json, log and state")]
+    #[error(
+        "{0} is not a data directory of kvd: give the --data-dir of each node, which has node.json or member/kvd/node.json"
+    )]
     NoDataDir(PathBuf),
     /// A daemon uses a directory.
     #[error("a running kvd uses {0}: stop it first")]
@@ -250,11 +253,22 @@ impl RecoverError {
 /// See [`RecoverError`].
 pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     let address = parse_address(&flags.address)?;
-    target::check(&flags.to, &flags.directories)?;
-    check_distinct(&flags.directories)?;
-    let target = (!flags.dry_run).then(|| Target::claim(&flags.to, Operation::Recover)).transpose()?;
+    let own =
+        |path: &PathBuf| if etcd_layout::is_data_dir(path) { etcd_layout::inner(path) } else { path.clone() };
+    let directories: Vec<PathBuf> = flags.directories.iter().map(own).collect();
+    // The new directory gets the layout of the old ones.
+    let is_for_etcd = directories != flags.directories;
+    let to = if is_for_etcd { etcd_layout::inner(&flags.to) } else { flags.to.clone() };
+    target::check(&to, &flags.directories)?;
+    if is_for_etcd {
+        etcd_layout::check_free(&flags.to)?;
+    }
+    check_distinct(&directories)?;
+    let _parents =
+        (is_for_etcd && !flags.dry_run).then(|| etcd_layout::Parents::create(&flags.to)).transpose()?;
+    let target = (!flags.dry_run).then(|| Target::claim(&to, Operation::Recover)).transpose()?;
     let scratch = target.as_ref().map_or_else(std::env::temp_dir, Target::work_directory);
-    let survivors = Survivor::open_all(&flags.directories, &scratch)?;
+    let survivors = Survivor::open_all(&directories, &scratch)?;
     check_together(&survivors)?;
     // Among equal logs, prefers the one with an undamaged state.
     let worth = |survivor: &&Survivor| {
@@ -289,7 +303,11 @@ pub fn run(flags: &RecoverFlags) -> Result<(), RecoverError> {
     let built = scratch.join("new");
     let fill = |state: &_| copy::fill(state, best, &survivors, salvage.as_ref(), skipped_to);
     let made = target.is_some().then(|| NewCluster::make(&built, Some(&address), fill)).transpose()?;
-    let text = if flags.json { report.json(made.as_ref()) } else { report.text(made.as_ref(), &flags.to) };
+    let text = if flags.json {
+        report.json(made.as_ref())
+    } else {
+        report.text(made.as_ref(), &flags.to, is_for_etcd)
+    };
     // Their working copies are in the work directory, and have to be closed before it is removed.
     drop(survivors);
     if let Some(target) = target {

@@ -73,8 +73,16 @@ impl<'a> Report<'a> {
     }
 
     /// The human-readable report.
-    pub(crate) fn text(&self, made: Option<&NewCluster>, to: &Path) -> String {
+    pub(crate) fn text(&self, made: Option<&NewCluster>, to: &Path, is_for_etcd: bool) -> String {
         let last = match made {
+            Some(made) if is_for_etcd => format!(
+                "{}\nnext: start one member with `kvd etcd --data-dir {}`, its usual flags, and only itself in \
+                 --initial-cluster; then add the others with `etcdctl member add`, and start them with empty \
+                 directories. Do not start members of the old cluster {}.",
+                made.summary(self.bump, to),
+                to.display(),
+                self.best.cluster
+            ),
             Some(made) => made.text(self.bump, to, &self.best.cluster.to_string()),
             None => "nothing was made: leave out --dry-run".to_owned(),
         };
