@@ -20,8 +20,9 @@ use crate::restore;
 
 const NAME: &str = PROFILE.name;
 
-const REMOVED_MEMBER: &str = "the member has been permanently removed from the cluster; to add it again, run \
-    `etcdctl member add`, and start it with an empty --data-dir";
+const REMOVED_MEMBER: &str = "the member has been permanently removed from the cluster, or this --data-dir is \
+    an old copy whose id was replaced; start it with an empty --data-dir, after `etcdctl member add` unless \
+    `etcdctl member list` still has its peer URL";
 
 const RETURNED: &str = "etcd's database is in its place, with the data from before the move. Start etcd once every member has it \
     back; a start of kvd would set it aside again\n";
