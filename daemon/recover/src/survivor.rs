@@ -161,9 +161,13 @@ impl Survivor {
         let identity = data_dir.identity().clone();
         let membership = identity.membership.ok_or_else(|| RecoverError::NoCluster(path.to_owned()))?;
         let state = open_state(&data_dir.state())?;
-        let damage = state.find_damage().unwrap_or_else(|error| Some(error.to_string()));
-        let (has_bad_blocks, is_marked) = (damage.is_some(), state.is_marked_damaged());
         let remains = Remains::of(&state);
+        let lost_values = || match remains.has_lost_values() {
+            Ok(has_some) => has_some.then(|| "bad blocks have destroyed values".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        let damage = state.find_damage().unwrap_or_else(|error| Some(error.to_string())).or_else(lost_values);
+        let (has_bad_blocks, is_marked) = (damage.is_some(), state.is_marked_damaged());
         let is_trusted = if has_bad_blocks { !remains.may_be_wrong() } else { !is_marked };
         let applied = state.applied();
         let mut survivor = Self {

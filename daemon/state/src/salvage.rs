@@ -8,7 +8,7 @@ use kvd_storage_engine::{self as tables, Database, Direction, Interval, OsFileSy
 use quorumkv_protocol::{EntryId, WriteId};
 
 use crate::error::{OpenStateError, ReadError, RestoreError};
-use crate::format::{self, DATA, DataRow, META, Malformed, OLDEST_NATIVE_VERSION, StoredValue};
+use crate::format::{self, DATA, DataRow, META, Malformed, OLDEST_NATIVE_VERSION, PAST, StoredValue};
 use crate::snapshot::StoredRow;
 use crate::state_dir::StateDir;
 use crate::{Options, Record, Staging, State};
@@ -72,6 +72,23 @@ impl Remains {
         let mut left = self.snapshot.table_numbers();
         while !is_known() && !matches!(self.snapshot.verify_next(&mut left), Ok(None)) {}
         is_known()
+    }
+
+    /// Whether a row has a [lost value](crate::LostValue), which no checksum shows.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn has_lost_values(&self) -> Result<bool, ReadError> {
+        for keyspace in [DATA, PAST] {
+            let mut rows = self.snapshot.scan(keyspace, (Bytes::new(), None), Direction::Ascending);
+            while let Some((_, stored)) = rows.next_row()? {
+                let value = DataRow::decode(stored).map(|row| row.value);
+                if matches!(value, Ok(StoredValue::Logged { address, .. }) if address.is_lost()) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The last applied entry.

@@ -13,7 +13,7 @@ use super::damage::{digests, flip};
 use super::history::{next_entry, start_history};
 use super::intercepted::open_intercepted;
 use super::*;
-use crate::{Cause, Progress, Staging, View};
+use crate::{Cause, Progress, Remains, Staging, View};
 
 const KEYS: usize = 300;
 
@@ -218,6 +218,7 @@ fn a_value_without_a_good_copy_keeps_no_other_from_being_rebuilt() {
     drop(one);
     let one = open_with(dirs[0].path(), uncached());
     assert_eq!(failing_keys(&one), lost);
+    assert!(Remains::of(&one).has_lost_values().expect("its rows are intact"));
     let error = one.get(key(151).as_bytes()).expect_err("it is lost");
     assert!(error.is_damage() && error.to_string().contains(&key(151)), "{error}");
 
