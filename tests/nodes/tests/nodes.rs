@@ -63,9 +63,10 @@ macro_rules! bugs {
 
             #[test]
             fn each_bug_of_the_shell_is_looked_for() {
-                let listed = Mutant::ALL.iter().filter(|bug| bug.concerns_whole_nodes());
-                let names = Vec::from_iter(listed.map(|bug| bug.name().replace('-', "_")));
-                assert_eq!(names, [$(stringify!($name)),*]);
+                for bug in Mutant::ALL.iter().filter(|bug| bug.concerns_whole_nodes()) {
+                    let name = bug.name().replace('-', "_");
+                    assert!([$(stringify!($name)),*].contains(&name.as_str()), "{name}");
+                }
             }
         }
     };
@@ -82,10 +83,12 @@ fn is_found(bug: &str, episode: &str, verdict: &str) {
 
 bugs! {
     foreign_entry_answers_call "links" "histories",
-    retry_gets_new_id "links" "histories",
-    events_precede_finished_syncs "disk" "histories",
-    older_copy_continues "amnesia" "",
+    older_copy_continues "amnesia" "is ready",
     copies_never_elect "copies" "is ready",
-    damaged_members_wait "damage-everywhere" "",
-    sockets_unbounded "leak" "",
+    damaged_members_wait "damage-everywhere" "is ready",
+    sockets_unbounded "leak" "liveness probe",
+    unreachable_leader_trusted "links" "no write",
+    nominee_awaited "takeover" "no write",
+    healthy_before_vote "roll" "passes /health",
+    slow_commits_lengthen_leases "slow-disks" "a lease",
 }

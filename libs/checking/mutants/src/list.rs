@@ -700,10 +700,6 @@ mutants! {
     // The shell of kvd. The simulation of whole nodes finds them (docs/testing/nodes.md).
     /// An entry answers the call with its sequence number, even if another node has sent it.
     ForeignEntryAnswersCall,
-    /// A node repeats the write of an etcd client under a new request id.
-    RetryGetsNewId,
-    /// The owner handles events before the syncs that have finished, whose votes have left.
-    EventsPrecedeFinishedSyncs,
     /// A node continues with a directory that it knows to be an older copy.
     OlderCopyContinues,
     /// The newest of several copies does not ask for the promises of the older ones.

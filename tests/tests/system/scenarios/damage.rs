@@ -136,7 +136,7 @@ async fn members_that_are_all_damaged_repair_each_other() -> Result<()> {
             }
         }
         // With the mark, none of them leads before it knows of its damage.
-        fs::write(database.with_extension("damaged"), "")?;
+        fs::write(database.with_extension("damaged"), "bad blocks\n")?;
     }
     cluster.restart(&[0, 1, 2]).await?;
     for i in 0..3 {

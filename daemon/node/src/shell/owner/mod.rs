@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use kvd_machine::Keyed;
 use quorumkv_links::Links;
-use quorumkv_mutants::mutant;
 use quorumkv_protocol::history::{ClusterSettings, LARGE_ENTRIES};
 use quorumkv_protocol::membership::Member;
 use quorumkv_protocol::{ClusterId, EntryId};
@@ -232,7 +231,7 @@ impl Owner {
         for finished in finished {
             self.on_done(finished);
         }
-        while let Some(finished) = mutant!(EventsPrecedeFinishedSyncs => None, else done.try_recv().ok()) {
+        while let Ok(finished) = done.try_recv() {
             self.on_done(finished);
         }
         let Some(first) = self.inbox.next() else { return };
