@@ -91,7 +91,7 @@ impl Cluster<'_> {
             Fault::PowerCut => self.cut_power(node)?,
             Fault::Stop => self.stop(node)?,
             Fault::Pause => {
-                self.nodes[node].process.into_iter().for_each(|process| self.kernel.pause(process, true))
+                self.nodes[node].process.into_iter().for_each(|process| self.kernel.pause(process, true));
             }
             Fault::NoDescriptors => {
                 self.nodes[node].may_exit = true;

@@ -91,7 +91,7 @@ impl Health {
         }
         self.metrics.replica(&status);
         self.change(|published| {
-            (published.replica, published.reported) = (Some((status, now)), Some(Instant::now()))
+            (published.replica, published.reported) = (Some((status, now)), Some(Instant::now()));
         });
     }
 

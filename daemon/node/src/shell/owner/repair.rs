@@ -166,7 +166,7 @@ impl Owner {
         }
         match self.repair.condition {
             Condition::Sound if self.replica.status().damaged && !faults.is_inconsistent => {
-                _ = self.resume(true)
+                _ = self.resume(true);
             }
             Condition::Marked if self.is_left_alone() => self.check_state(examine),
             Condition::Damaged if self.is_left_alone() && self.can_rebuild() => self.check_state(examine),

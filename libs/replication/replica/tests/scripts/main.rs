@@ -138,7 +138,7 @@ fn run(cluster: &mut Cluster, command: &str) -> Vec<String> {
         ["work", id] => cluster.work(node(id)),
         ["flip", id, key] => cluster.damage(node(id), key, true),
         ["check", id, "is", how] => {
-            cluster.input(node(id), Input::StateChecked { is_intact: *how == "intact" })
+            cluster.input(node(id), Input::StateChecked { is_intact: *how == "intact" });
         }
         ["spoil", id, key] => cluster.damage(node(id), key, false),
         ["trim", id, "to", index] => cluster.trim(node(id), LogIndex::new(number(index))),
