@@ -67,7 +67,7 @@ mod tests {
     use quorumkv_protocol::membership::{Configuration, Member};
 
     use super::*;
-    use crate::RecoverFlags;
+    use crate::flags::RecoverFlags;
 
     #[test]
     fn the_data_dir_of_a_member_is_recovered_into_another() {

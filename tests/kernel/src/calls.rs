@@ -6,27 +6,19 @@ use anyhow::{Result, bail};
 use nix::errno::Errno;
 use nix::libc;
 
+use crate::Kernel;
+use crate::ProcessId;
+use crate::Report;
 use crate::clock::START_OF_CLOCKS;
-use crate::descriptors::Descriptor;
-use crate::scheduler::{Attempt, Outcome, Wait};
+use crate::handles::Descriptor;
+use crate::outcome::{Attempt, DONE, Outcome, Wait, count, fail};
 use crate::tracee::Call;
-use crate::{Kernel, ProcessId, Report};
 
 /// The id that each process and each thread is told.
 const ID: i64 = 7;
 
 /// The time for which a thread that yields does not run.
 const YIELD_TIME: Duration = Duration::from_micros(20);
-
-pub(crate) const DONE: Outcome = Outcome::Return(0);
-
-pub(crate) const fn fail(error: Errno) -> Outcome {
-    Outcome::Return(-(error as i64))
-}
-
-pub(crate) fn count(number: usize) -> Outcome {
-    Outcome::Return(number.try_into().expect("it fits in memory"))
-}
 
 impl Kernel {
     /// A call that is not listed fails the run, so no program reaches the real network or the real time.

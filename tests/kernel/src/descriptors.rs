@@ -9,24 +9,13 @@ use anyhow::{Result, bail, ensure};
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::calls::{DONE, count, fail};
-use crate::files::OpenFile;
+use crate::Kernel;
+use crate::ProcessId;
+use crate::handles::{Descriptor, ObjectId};
 use crate::network::Socket;
-use crate::scheduler::{Attempt, Outcome, Timer, TimerId, Wait};
+use crate::outcome::{Attempt, DONE, Outcome, Wait, count, fail};
+use crate::timers::{Timer, TimerId};
 use crate::tracee::Call;
-use crate::{Kernel, ProcessId};
-
-pub(crate) type ObjectId = u32;
-
-#[derive(Clone, Debug)]
-pub(crate) enum Descriptor {
-    Output,
-    File(OpenFile),
-    Socket(ObjectId),
-    Epoll(ObjectId),
-    /// An `eventfd` or a `timerfd`.
-    Signal(ObjectId),
-}
 
 #[derive(Default)]
 pub(crate) struct Objects {

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::scheduler::{Attempt, Wait};
-use crate::{Host, Kernel, ProcessId};
+use crate::Host;
+use crate::Kernel;
+use crate::ProcessId;
+use crate::outcome::{Attempt, Wait};
 
 /// A kind of system call on files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,23 +9,16 @@ use anyhow::Result;
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::calls::{DONE, fail};
-use crate::descriptors::Descriptor;
+use crate::Host;
+use crate::Kernel;
+use crate::ProcessId;
 use crate::disk::{Change, Effect, Operation, Unsynced};
-use crate::scheduler::{Attempt, Outcome, Wait};
+use crate::handles::{Descriptor, OpenFile};
+use crate::outcome::{Attempt, DONE, Outcome, Wait, fail};
 use crate::tracee::Call;
-use crate::{Host, Kernel, ProcessId};
 
 /// The size of each disk, in blocks of 4 KiB.
 const DISK_BLOCKS: u64 = 25 << 20;
-
-/// A file or a directory on the disk of a host.
-#[derive(Clone, Debug)]
-pub(crate) struct OpenFile {
-    /// Its path within the host's directory when it was opened.
-    path: String,
-    inode: u64,
-}
 
 /// The arguments that name the file of a call.
 #[derive(Clone, Copy)]

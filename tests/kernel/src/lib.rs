@@ -7,6 +7,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `launch`, `tracee` | start a process under `ptrace`; stop, read and continue its threads |
+//! | `handles`, `outcome`, `timers` | the types that the other modules share |
 //! | `scheduler` | chooses the next thread, and advances the clock when none can run |
 //! | `clock` | lets a process read the simulated time without a stop |
 //! | `calls` | dispatches system calls; sleep, chance and futexes |
@@ -20,10 +21,13 @@ mod clock;
 mod descriptors;
 mod disk;
 mod files;
+mod handles;
 mod launch;
 mod network;
+mod outcome;
 mod scheduler;
 mod sockets;
+mod timers;
 mod tracee;
 
 use std::collections::BTreeMap;
@@ -41,9 +45,11 @@ use xxhash_rust::xxh3::Xxh3Default;
 use descriptors::Objects;
 use disk::Disk;
 pub use disk::{DiskFault, Effect, Operation};
+use handles::ThreadId;
 pub use launch::{Program, launch_if_asked};
 pub use network::LinkFault;
-use scheduler::{Process, Thread, ThreadId, Timers};
+use scheduler::{Process, Thread};
+use timers::Timers;
 
 /// A machine, with an address, a directory and a clock of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

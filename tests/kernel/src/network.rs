@@ -7,9 +7,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::descriptors::ObjectId;
-use crate::scheduler::Timer;
-use crate::{Host, Kernel};
+use crate::Host;
+use crate::Kernel;
+use crate::handles::ObjectId;
+use crate::timers::Timer;
 
 /// The most bytes that a connection holds in one direction.
 const WINDOW_BYTES: usize = 2 << 20;

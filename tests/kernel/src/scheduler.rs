@@ -10,11 +10,16 @@ use nix::sys::ptrace;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use crate::Host;
+use crate::Kernel;
+use crate::ProcessId;
+use crate::Report;
 use crate::clock::Clock;
-use crate::descriptors::{Descriptor, ObjectId};
+use crate::handles::{Descriptor, ThreadId};
 use crate::launch::{self, Program};
+use crate::outcome::{Attempt, Outcome, Wait};
+use crate::timers::{Timer, TimerId};
 use crate::tracee::{Call, Stop, Tracee};
-use crate::{Host, Kernel, ProcessId, Report};
 
 /// The time that passes whenever a thread begins to run, so that threads which never wait cannot stop the clock.
 const SWITCH_TIME: Duration = Duration::from_micros(10);
@@ -24,8 +29,6 @@ const CALLS_PER_SWITCH: u32 = 24;
 
 /// After one of this many calls, a thread loses its core for up to 3 ms, as on a busy machine.
 const CALLS_PER_DELAY: u32 = 2000;
-
-pub(crate) type ThreadId = u32;
 
 pub(crate) struct Process {
     pub(crate) pid: Pid,
@@ -47,65 +50,6 @@ pub(crate) struct Thread {
     pub(crate) waits_for: Option<Wait>,
     timer: Option<TimerId>,
     pub(crate) attempt: Attempt,
-}
-
-/// What ends the wait of a thread, besides its timeout.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Wait {
-    Time,
-    /// The address of a futex, and the value that it had.
-    Futex(u64, u32),
-    Events(ObjectId),
-    /// A change of the faults of its disk.
-    Disk,
-}
-
-/// Why a call is being handled.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Attempt {
-    First,
-    Woken,
-    TimedOut,
-}
-
-/// What becomes of a call.
-pub(crate) enum Outcome {
-    /// It is not made, and has this result.
-    Return(i64),
-    /// Linux has made it, or makes it when the thread continues.
-    Continue,
-    /// It is handled again after the wait, or at the latest after that time.
-    Wait(Wait, Option<Duration>),
-    ThreadExit,
-    ProcessExit(i32),
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Timer {
-    Timeout(ThreadId),
-    /// The next segment of a socket is due.
-    Transmit(ObjectId),
-    Alarm(ObjectId),
-}
-
-pub(crate) type TimerId = (Duration, u64);
-
-#[derive(Default)]
-pub(crate) struct Timers {
-    due: BTreeMap<TimerId, Timer>,
-    count: u64,
-}
-
-impl Timers {
-    pub(crate) fn add(&mut self, at: Duration, timer: Timer) -> TimerId {
-        self.count += 1;
-        self.due.insert((at, self.count), timer);
-        (at, self.count)
-    }
-
-    pub(crate) fn cancel(&mut self, timer: Option<TimerId>) {
-        timer.and_then(|timer| self.due.remove(&timer));
-    }
 }
 
 impl Kernel {

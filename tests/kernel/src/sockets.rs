@@ -7,12 +7,13 @@ use anyhow::{Context, Result};
 use nix::errno::Errno;
 use nix::libc;
 
-use crate::calls::{DONE, count, fail};
-use crate::descriptors::{Descriptor, ObjectId};
+use crate::Host;
+use crate::Kernel;
+use crate::ProcessId;
+use crate::handles::{Descriptor, ObjectId};
 use crate::network::{Segment, Socket, State};
-use crate::scheduler::Outcome;
+use crate::outcome::{DONE, Outcome, count, fail};
 use crate::tracee::Call;
-use crate::{Host, Kernel, ProcessId};
 
 /// The bits of a socket's type that are no flags.
 const TYPE_MASK: i32 = 0xf;

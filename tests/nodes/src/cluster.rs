@@ -10,8 +10,8 @@ use fastrand::Rng;
 use quorumkv_kernel::{Host, Kernel, ProcessId, Program, Report};
 
 use crate::clients::{ETCD_PORT, PORT};
-use crate::liveness::Probes;
-use crate::run::Options;
+use crate::options::Options;
+use crate::probes::Probes;
 
 /// The limit on open files of each node.
 pub(crate) const MAX_FILES: usize = 512;

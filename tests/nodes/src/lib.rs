@@ -9,6 +9,8 @@ mod cluster;
 mod episodes;
 mod faults;
 mod liveness;
+mod options;
+mod probes;
 mod run;
 mod stored;
 
@@ -26,7 +28,8 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use clients::Client;
 use episodes::Episode;
-use run::{Options, Run};
+use options::Options;
+use run::Run;
 
 /// Runs real kvd programs on simulated hosts, one cluster for each seed. Exits with status 10 if a run fails.
 #[derive(Parser)]
@@ -81,7 +84,7 @@ pub fn main() -> Result<ExitCode> {
     if let Some(client) = client {
         return client.run().map(|()| ExitCode::SUCCESS);
     }
-    let options = Options::new(kvd, bug, only, seed.is_some())?;
+    let options = Options::new(kvd, bug, seed.is_some())?;
     let seeds = Mutex::new(seed.map_or(first..first + seeds, |seed| seed..seed + 1));
     let (summary, began, allowed) =
         (Mutex::new(Summary::default()), Instant::now(), sched_getaffinity(None)?);
@@ -92,7 +95,7 @@ pub fn main() -> Result<ExitCode> {
         set.set(core);
         sched_setaffinity(None, &set).expect("the core is allowed");
         while let Some(seed) = { seeds.lock().expect("no panic").next() } {
-            let run = run::run(seed, &options);
+            let run = run::run(seed, only, &options);
             let mut summary = summary.lock().expect("no panic");
             summary.add(seed, run);
             if fail_fast && summary.failures > 0 {

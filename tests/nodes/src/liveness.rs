@@ -1,4 +1,4 @@
-//! What the probes see of each member, and the two rules of liveness, which hold while faults last.
+//! The two rules of liveness, which hold while faults last.
 //!
 //! - Each member of a healthy, connected majority serves a write within [`MAX_PAUSE`].
 //! - Any member that keeps passing `/health` does so too.
@@ -8,65 +8,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::cluster::Cluster;
-
-/// The longest time in which a member may serve no write. It covers a session timeout and a takeover.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+use crate::probes::MAX_PAUSE;
 
 /// The time in which a member without faults becomes ready, even if it has to be restored.
 const MAX_RECOVERY: Duration = Duration::from_secs(20);
 
 /// The longest time between two answers of a member's liveness probe, which is sent every second.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-
-pub(crate) struct Probes(Vec<Seen>);
-
-/// When a member has last passed each probe.
-#[derive(Clone, Copy, Default)]
-struct Seen {
-    write: Duration,
-    live: Duration,
-    ready: Duration,
-    health: Duration,
-    /// Since when it has failed no check of its health.
-    healthy_since: Option<Duration>,
-}
-
-impl Probes {
-    pub(crate) fn new(size: usize) -> Self {
-        Self(vec![Seen::default(); size])
-    }
-
-    /// Takes a line if it is one of the [probes](crate::clients::Client::Probe).
-    pub(crate) fn hear(&mut self, line: &str, now: Duration) -> bool {
-        let ["probe", node, kind, outcome] = Vec::from_iter(line.split(' '))[..] else { return false };
-        let seen = &mut self.0[node.parse::<usize>().expect("a probe names a node")];
-        match (kind, outcome == "true") {
-            ("write", true) => seen.write = now,
-            ("live", true) => seen.live = now,
-            ("ready", true) => seen.ready = now,
-            ("health", true) => (seen.health, seen.healthy_since) = (now, seen.healthy_since.or(Some(now))),
-            ("health", false) => seen.healthy_since = None,
-            _ => {}
-        }
-        true
-    }
-
-    /// The node has ended.
-    pub(crate) fn forget(&mut self, node: usize) {
-        self.0[node].healthy_since = None;
-    }
-
-    pub(crate) fn check_health(&self, now: Duration) -> Result<()> {
-        for (node, seen) in self.0.iter().enumerate() {
-            let since = seen.healthy_since.map_or(now, |since| since.max(seen.write));
-            ensure!(
-                seen.health.saturating_sub(since) < MAX_PAUSE,
-                "node {node} has passed /health for {MAX_PAUSE:?} without serving a write"
-            );
-        }
-        Ok(())
-    }
-}
 
 impl Cluster<'_> {
     /// Requires that these members serve writes for some time, and until each has served one after it. Returns the

@@ -1,23 +1,13 @@
 //! One run: its cluster starts, goes through episodes, and is audited.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use fastrand::Rng;
-use quorumkv_tests::cluster::{keeperd_binary, kvd_binary, mutant_binary};
 
 use crate::cluster::{Cluster, Shape};
 use crate::episodes::Episode;
-
-/// What all runs share.
-pub(crate) struct Options {
-    pub(crate) kvd: PathBuf,
-    pub(crate) keeperd: PathBuf,
-    pub(crate) bug: Option<String>,
-    pub(crate) is_verbose: bool,
-    only: Option<Episode>,
-}
+use crate::options::Options;
 
 /// How a run has ended.
 pub(crate) struct Run {
@@ -29,26 +19,10 @@ pub(crate) struct Run {
     pub(crate) outcome: Result<()>,
 }
 
-impl Options {
-    pub(crate) fn new(
-        kvd: Option<PathBuf>,
-        bug: Option<String>,
-        only: Option<Episode>,
-        is_verbose: bool,
-    ) -> Result<Self> {
-        let kvd = match kvd {
-            Some(path) => path.canonicalize().with_context(|| format!("there is no {}", path.display()))?,
-            None if bug.is_some() => mutant_binary()?,
-            None => kvd_binary()?,
-        };
-        Ok(Self { kvd, keeperd: keeperd_binary()?, bug, is_verbose, only })
-    }
-}
-
-pub(crate) fn run(seed: u64, options: &Options) -> Run {
+pub(crate) fn run(seed: u64, only: Option<Episode>, options: &Options) -> Run {
     // Neighbouring seeds would otherwise begin with similar numbers.
     let mut random = Rng::with_seed(seed).fork();
-    let episodes = options.only.map_or_else(|| Episode::choose(&mut random), |only| vec![only]);
+    let episodes = only.map_or_else(|| Episode::choose(&mut random), |only| vec![only]);
     let least = episodes.iter().map(|episode| episode.least_nodes()).max().unwrap_or(1);
     let shape = Shape::choose(&mut random, least);
     let mut run = Run {

@@ -21,7 +21,7 @@ use crate::integrity::Integrity;
 use crate::log::{Log, footprint};
 use crate::machine::Machine;
 use crate::outbox::Outbox;
-use crate::stall::Stall;
+use crate::stage::Stall;
 use crate::sync_times::SyncTimes;
 use crate::time::Timestamp;
 use crate::waiting::Waiting;

@@ -19,7 +19,8 @@ use crate::machine::{Machine, Request};
 use crate::pace::Pace;
 use crate::progress::{Phase, Progress};
 use crate::rounds::Rounds;
-use crate::stall::{Stall, StallTimer};
+use crate::stage::Stall;
+use crate::stall::StallTimer;
 use crate::time::Timestamp;
 
 /// The leader of an epoch.

@@ -54,6 +54,7 @@ mod screening;
 #[cfg(test)]
 mod slow_link_tests;
 mod space;
+mod stage;
 mod stall;
 mod sync_times;
 mod target_members;
@@ -74,7 +75,7 @@ pub use log::{Log, footprint};
 pub use machine::{AuthorizationError, LeaderTurn, LeaseRequest, Machine, Request, Unreadable};
 pub use proposal::Proposal;
 pub use replica::{Load, Membership, PeerProgress, Replica, Status};
-pub use stall::Stall;
+pub use stage::Stall;
 pub use target_members::TargetMembers;
 pub use time::Timestamp;
 pub use upgrade::is_outdated;

@@ -15,7 +15,8 @@ use quorumkv_protocol::NodeId;
 use crate::core::Core;
 use crate::machine::Machine;
 use crate::progress::Progress;
-use crate::stall::{Stall, StallTimer};
+use crate::stage::Stall;
+use crate::stall::StallTimer;
 
 /// A node may take this many times as long as the others, beyond the patience.
 pub(crate) const TOLERATED_RATIO: u32 = 3;

@@ -1,7 +1,6 @@
 //! Detects followers that answer heartbeats but cannot store what a quorum has committed
 //! (docs/design/storage.md#full-and-stalled-disks). This concerns liveness only.
 
-use std::fmt;
 use std::time::Duration;
 
 use quorumkv_mutants::mutant;
@@ -10,21 +9,11 @@ use crate::core::Core;
 use crate::follower::Follower;
 use crate::input::Settings;
 use crate::machine::Machine;
+use crate::stage::Stall;
 use crate::time::Timestamp;
 
 /// How much longer than other entries a large one may take to apply.
 const LARGE_ENTRY_TIME: Duration = Duration::from_secs(5);
-
-/// How a follower's disk keeps it from following. Its text is for display.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stall {
-    /// The follower's log does not sync, so it casts no votes. It still applies entries from memory.
-    Log,
-    /// The follower applies nothing, so its clients need another node.
-    State,
-    /// The follower's reads from its disk do not return.
-    Reads,
-}
 
 impl Stall {
     /// How far this stage has come.
@@ -34,17 +23,6 @@ impl Stall {
             Self::State => Some(core.applied.get()),
             Self::Reads => core.loading,
         }
-    }
-}
-
-impl fmt::Display for Stall {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self {
-            Self::Log => "the log cannot be synced",
-            Self::State => "committed entries cannot be applied",
-            Self::Reads => "keys cannot be read",
-        };
-        write!(f, "the disk is stalled or full, and {what}: this member counts as down until that ends")
     }
 }
 

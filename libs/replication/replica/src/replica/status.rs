@@ -9,7 +9,7 @@ use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId, Version};
 use super::{Replica, Role};
 use crate::machine::Machine;
 use crate::progress::{Phase, Progress};
-use crate::stall::Stall;
+use crate::stage::Stall;
 use crate::time::Timestamp;
 
 /// The status of a replica.
