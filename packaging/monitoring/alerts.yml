@@ -109,8 +109,9 @@ groups:
           runbook_url: file:///usr/share/doc/quorumkv/docs/operate/alerts.md#kvdfrequentelections
 
       - alert: KvdMemberPassedOver
-        # The series begins with the first event, which increase() would miss.
-        expr: kvd_passed_over_total unless kvd_passed_over_total == kvd_passed_over_total offset 15m
+        expr: |
+          # An event may precede the first scrape, so it is no increase.
+          kvd_passed_over_total > 0 unless kvd_passed_over_total == kvd_passed_over_total offset 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of {{ $labels.job }} was passed over, because it did not take over as leader."

@@ -292,6 +292,9 @@ impl Metrics {
         for (role, members) in [("voter", voters.len()), ("learner", learners.len())] {
             self.members.get_or_create(&Role { role }).set(i64::try_from(members).unwrap_or(i64::MAX));
         }
+        for voter in voters {
+            drop(self.passed_over.get_or_create(&Member { member: voter.address.clone() }));
+        }
     }
 
     /// Whether this node's disk is nearly full.

@@ -209,12 +209,13 @@ tests:
   - name: KvdMemberPassedOver
     interval: 1m
     input_series:
-      - {series: 'kvd_passed_over_total{job="kvd", instance="a", member="b:1"}', values: _x4 1x30}
+      - {series: 'kvd_passed_over_total{job="kvd", instance="a", member="b:1"}', values: 0x4 1x30}
     promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
       - expr: *firing
         eval_time: 7m
         exp_samples:
-          - {labels: '{alertname="KvdMemberPassedOver", job="kvd", instance="a", member="b:1"}', value: 1}
+          - {labels: '{alertname="KvdMemberPassedOver", job="kvd", instance="a"}', value: 1}
       - {expr: *firing, eval_time: 25m, exp_samples: []}
 
   - name: KvdLeaderUnreachable
