@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use fastrand::Rng;
 use quorumkv_kernel::{DiskFault, Effect, LinkFault, Operation};
@@ -13,6 +13,9 @@ use crate::faults::{Fault, pick};
 
 /// Most faults show within this time. An episode lasts longer while a member that should serve does not.
 const HOLD: Duration = Duration::from_secs(3);
+
+/// The longest pause after the loss of the leader. A sick nominee is passed over before any session could expire.
+const MAX_TAKEOVER: Duration = Duration::from_secs(5);
 
 /// The time of a sync if all disks are slow.
 const SLOW_SYNC: Duration = Duration::from_millis(1500);
@@ -152,7 +155,9 @@ fn take_over(cluster: &mut Cluster<'_>) -> Result<Duration> {
         cluster.start(leader)?;
         healthy.push(leader);
     }
-    cluster.demand_writes(&healthy, HOLD)
+    let pause = cluster.demand_writes(&healthy, HOLD)?;
+    ensure!(pause < MAX_TAKEOVER, "the takeover has let a member serve no write for {pause:.1?}");
+    Ok(pause)
 }
 
 fn leak(cluster: &mut Cluster<'_>) -> Result<()> {
