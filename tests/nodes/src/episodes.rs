@@ -209,8 +209,8 @@ fn forget(cluster: &mut Cluster<'_>) -> Result<()> {
 
 fn roll(cluster: &mut Cluster<'_>) -> Result<()> {
     let delay = Duration::from_millis(pick(&mut cluster.random, &[0, 50, 200]));
-    cluster.tell(format!("each disk is replaced in turn, and syncs take {delay:?}"));
-    set_all_disks(cluster, "data", Operation::Sync, Effect::Slow(delay));
+    cluster.tell(format!("each disk is replaced in turn, and syncs of logs take {delay:?}"));
+    slow_down_logs(cluster, delay);
     for node in victims(cluster) {
         cluster.empty(node)?;
         cluster.start(node)?;
@@ -235,8 +235,7 @@ fn fail_reads(cluster: &mut Cluster<'_>) -> Result<()> {
 
 fn slow_disks(cluster: &mut Cluster<'_>) -> Result<Duration> {
     cluster.tell(format!("each sync of a log takes {SLOW_SYNC:?}"));
-    // A state with a write buffer as small as here could not keep up at all.
-    set_all_disks(cluster, "data/log", Operation::Sync, Effect::Slow(SLOW_SYNC));
+    slow_down_logs(cluster, SLOW_SYNC);
     let lease = cluster.start_client("lease")?;
     let pause = cluster.demand_writes(&cluster.all(), LEASE_TTL)?;
     // The grant, the put, the expiry and the reads each wait for up to two commits of two syncs.
@@ -288,6 +287,11 @@ fn put_copies_back(cluster: &mut Cluster<'_>) -> Result<()> {
         cluster.run_for_up_to(Duration::from_secs(1))?;
     }
     Ok(())
+}
+
+/// The state is spared: with a write buffer as small as here, it could not keep up at all.
+fn slow_down_logs(cluster: &mut Cluster<'_>, sync: Duration) {
+    set_all_disks(cluster, "data/log", Operation::Sync, Effect::Slow(sync));
 }
 
 fn set_all_disks(cluster: &mut Cluster<'_>, prefix: &str, operation: Operation, effect: Effect) {
