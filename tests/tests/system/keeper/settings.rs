@@ -20,8 +20,9 @@ fn empty_containers_and_ttl_znodes_expire_even_after_a_kill() -> Result<()> {
     for path in ["/r", "/r/used", "/r/fresh"] {
         session.ok(op::CREATE_CONTAINER, &container(path))?;
     }
-    session.ok(op::CREATE_TTL, &ttl("/r/parent", 1))?;
-    session.create("/r/parent/below", b"", 0)?;
+    // In two requests, the parent could expire before it has a child.
+    let child = body::create("/r/parent/below", None, &open_acl(), 0);
+    session.ok(op::MULTI, &body::multi(&[(op::CREATE_TTL, ttl("/r/parent", 1)), (op::CREATE, child)]))?;
     session.ok(op::CREATE_TTL, &ttl("/r/lasting", 3_600_000))?;
     session.create("/r/used/below", b"", 0)?;
     keeperd.kill()?;
