@@ -144,8 +144,10 @@ impl Enrolment {
         // that, because other znodes may have been deleted since.
         let mut znode = self.listing.deposable(&own, leader).cloned();
         if znode.is_none() {
-            let names = session.children(&self.folder).await?.unwrap_or_default();
-            znode = Listing::new(names).deposable(&own, leader).cloned();
+            // The listing is kept, because a series of these requests leaves no time for another.
+            let (listing, _) = self.list(session).await?;
+            self.update(listing);
+            znode = self.listing.deposable(&own, leader).cloned();
         }
         let Some(znode) = znode else { return Ok(false) };
         session.delete(&self.path(&znode.name)).await?;

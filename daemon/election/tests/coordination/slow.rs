@@ -44,6 +44,34 @@ async fn a_connection_on_which_no_answer_comes_is_replaced() {
     a.withdraw().await;
 }
 
+#[tokio::test]
+async fn a_node_that_keeps_trying_to_depose_the_leader_learns_that_it_is_first() {
+    let zookeeper = shared_zookeeper();
+    let mut observer = Observer::connect(&zookeeper.connect_string(), "deposing").await;
+    observer.place.session_timeout = LONG_SESSION;
+    let a = Node::start(&observer.place, 5000).await;
+    observer.until_candidates(&[&a]).await;
+    let b = Node::start(&observer.place, 5001).await;
+    observer.until_candidates(&[&a, &b]).await;
+    let mut c = Node::start(&observer.place, 5002).await;
+    c.until(&ElectionEvent::Leader(Some(a.address.to_string()))).await;
+    // Each request then interrupts the check that follows the one before.
+    c.proxy.slow_down(ROUND_TRIP / 5);
+    let (coordinator, leader) = (c.coordinator.clone(), a.address.to_string());
+    let depose = async || coordinator.depose(leader.clone(), WAIT_TIMEOUT).await;
+    assert_eq!(depose().await, Ok(false), "it is not the next");
+    let elected = async {
+        a.withdraw().await;
+        b.withdraw().await;
+        c.until(&ElectionEvent::Elected).await;
+    };
+    tokio::select! {
+        () = elected => {}
+        error = async { loop { if let Err(error) = depose().await { break error } } } => panic!("{error}"),
+    }
+    c.withdraw().await;
+}
+
 mod timed {
     use super::*;
 
