@@ -36,6 +36,9 @@ pub const CHARTERS: u16 = 6;
 /// [leaderless](crate::peer::PeerMessage::Leaderless).
 pub const VACANCIES: u16 = 6;
 
+/// The first version in which members answer a [ping](crate::peer::PeerMessage::Ping).
+pub const PINGS: u16 = 6;
+
 /// The first version in which members ask each other for [rows](crate::peer::PeerMessage::Rows).
 pub const ROW_REPAIR: u16 = 6;
 

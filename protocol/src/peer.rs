@@ -101,6 +101,11 @@ pub enum PeerMessage<P> {
         /// The rows up to the first that the sender cannot read; `None` if it has none.
         chunk: Option<SnapshotChunk>,
     },
+    /// A nominee measures its links before it campaigns. Without it, one with slow links would fence a better leader.
+    /// Since [`PINGS`](crate::hello::PINGS).
+    Ping,
+    /// Answers [`PeerMessage::Ping`] at once.
+    Pong,
 }
 
 impl<P> PeerMessage<P> {
@@ -114,13 +119,15 @@ impl<P> PeerMessage<P> {
             | Self::Heartbeat(_)
             | Self::Doubt { .. }
             | Self::Leaderless { .. }
-            | Self::Rows { .. } => false,
+            | Self::Rows { .. }
+            | Self::Ping => false,
             Self::VoteReply(_)
             | Self::PropagateReply(_)
             | Self::ReadSampleReply(_)
             | Self::HeartbeatReply(_)
             | Self::NotMember { .. }
-            | Self::RowsReply { .. } => true,
+            | Self::RowsReply { .. }
+            | Self::Pong => true,
         }
     }
 }

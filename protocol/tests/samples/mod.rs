@@ -487,6 +487,8 @@ pub(crate) fn peer_messages() -> Vec<PeerMessage<Mutation>> {
         PeerMessage::Leaderless { promise: entry_id(7, 43).epoch, last: entry_id(6, 42) },
         PeerMessage::Rows { at: entry_id(6, 42), cursor: Some(Bytes::from_static(b"\0key")) },
         PeerMessage::RowsReply { chunk: None },
+        PeerMessage::Ping,
+        PeerMessage::Pong,
     ];
     messages.extend(votes().into_iter().map(PeerMessage::Vote));
     messages.extend(vote_replies().into_iter().map(PeerMessage::VoteReply));

@@ -71,7 +71,7 @@ variants! {
     }
     PeerMessage<Mutation> {
         Vote, VoteReply, Propagate, PropagateReply, ReadSample, ReadSampleReply, Heartbeat, HeartbeatReply,
-        NotMember, Doubt, Leaderless, Rows, RowsReply,
+        NotMember, Doubt, Leaderless, Rows, RowsReply, Ping, Pong,
     }
     Vote<Mutation> { Prepare, Write }
     VoteReply { Granted, Write, Refused }

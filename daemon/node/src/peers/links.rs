@@ -159,7 +159,7 @@ impl Mesh {
             shared.links.insert(link, sender);
             link
         };
-        self.handle(Input::Connected(link));
+        self.handle(Input::Connected(link, version));
         if let Some((address, first)) = dialed {
             self.handle(Input::Received(link, first));
             self.shared.lock().contacts.insert(address.to_owned(), Contact::Open(link));

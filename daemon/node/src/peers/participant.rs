@@ -34,7 +34,8 @@ pub(crate) enum Input {
     Tick,
     /// [`Participant::own`] or the registration was changed.
     Changed,
-    Connected(LinkId),
+    /// A connection is open, with this version of the protocol.
+    Connected(LinkId, u16),
     Received(LinkId, Message),
     Disconnected(LinkId),
     /// Nothing listens where this node last answered.
@@ -65,6 +66,7 @@ pub(crate) struct Participant {
     announced: Announcement,
     /// The open connections, with the last announcement on each.
     links: BTreeMap<LinkId, Option<Announcement>>,
+    versions: BTreeMap<LinkId, u16>,
     keeper: Option<MemoryKeeper>,
     /// The one connection that carries the keeper's messages to each member, which keeps them in order.
     routes: BTreeMap<NodeId, LinkId>,
@@ -88,6 +90,7 @@ impl Participant {
             charter: None,
             detours: Vec::new(),
             links: BTreeMap::new(),
+            versions: BTreeMap::new(),
             keeper: None,
             routes: BTreeMap::new(),
             clients: BTreeSet::new(),
@@ -129,7 +132,8 @@ impl Participant {
         match input {
             Input::Tick => self.tick(),
             Input::Changed => self.reconcile(),
-            Input::Connected(link) => {
+            Input::Connected(link, version) => {
+                self.versions.insert(link, version);
                 self.links.insert(link, None);
                 self.effects.push(Effect::Send(link, Message::Announcement(self.announced.clone().into())));
             }
@@ -201,14 +205,15 @@ impl Participant {
     }
 
     fn on_disconnected(&mut self, link: LinkId) {
+        self.versions.remove(&link);
         let Some(peer) = self.links.remove(&link).flatten() else { return };
         // The peer may have sent on this connection, even if this node sends on another.
         if let Some(route) = self.routes.remove(&peer.node) {
             let next = Some(route).filter(|route| *route != link).or_else(|| self.route_to(peer.node));
             self.routes.extend(next.map(|link| (peer.node, link)));
             self.step(Event::Interrupted(peer.node));
-            if next.is_some() {
-                self.step(Event::Up(peer.node));
+            if let Some(next) = next {
+                self.step(Event::Up(peer.node, self.version_of(next)));
             }
         }
         if self.keeper.as_ref().is_some_and(|keeper| !keeper.reaches_quorum()) {
@@ -249,7 +254,7 @@ impl Participant {
         for node in unrouted {
             if let Some(link) = self.route_to(node) {
                 self.routes.insert(node, link);
-                self.step(Event::Up(node));
+                self.step(Event::Up(node, self.version_of(link)));
             }
         }
         if has_proposed {
@@ -289,6 +294,10 @@ impl Participant {
         let generation = self.own.generation.as_ref()?;
         let leads_there = |peer: &Announcement| peer.node == node && generation.includes(peer);
         self.links.iter().rfind(|(_, peer)| peer.as_ref().is_some_and(leads_there)).map(|(&link, _)| link)
+    }
+
+    fn version_of(&self, link: LinkId) -> u16 {
+        self.versions.get(&link).copied().unwrap_or_default()
     }
 
     fn close_clients(&mut self) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvd_election::{Coordinator, ElectionEvent, EnrolPolicy, SessionState};
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::{Degraded, Membership, Notice, Status, Timestamp};
@@ -121,9 +122,9 @@ impl Election {
             }
             ElectionEvent::Unseated => {
                 self.is_lowest = false;
-                // A leader continues as long as it holds a quorum. A node that gathers promises has nothing
+                // A leader continues as long as it holds a quorum. A node that is on its way there has nothing
                 // to lose.
-                (status.role == NodeRole::Contender).then_some(ElectionAction::StepDown)
+                (status.role != NodeRole::Leader).then_some(ElectionAction::StepDown)
             }
             ElectionEvent::Leader(address) => {
                 tracing::debug!(znode = address.unwrap_or_default(), "lowest znode");
@@ -166,8 +167,13 @@ impl Election {
             {
                 None
             }
-            // The nodes' own keepers are available wherever a quorum is, even if this node does not reach them.
-            Notice::Degraded(degraded) if self.node.health.has_zookeeper() || self.mesh.is_some() => {
+            // This node has led no epoch, so its status has no step-down to show.
+            Notice::Degraded(degraded @ Degraded::SlowLinks(_)) if self.allows_successor() => {
+                tracing::warn!("declining the election: {}", describe(degraded));
+                self.resign();
+                Some(ElectionAction::StepDown)
+            }
+            Notice::Degraded(degraded) if self.allows_successor() => {
                 Some(self.step_down(status, &describe(degraded)))
             }
             Notice::Degraded(degraded) => {
@@ -175,6 +181,7 @@ impl Election {
                 None
             }
             Notice::Depose { epoch } => {
+                mutant!(DeadLeaderKeepsPlace => return None);
                 self.depose(epoch.node());
                 None
             }
@@ -197,7 +204,7 @@ impl Election {
             .incumbent(status, heard, now)
             .filter(|&leader| leader != self.node.id && status.turn.is_none())
             .and_then(|leader| self.node.topology.candidate_address(leader));
-        self.coordinator.set_enrolment(match incumbent {
+        self.coordinator.set_enrolment(match mutant!(IncumbentIgnored => None, else incumbent) {
             _ if status.membership != Membership::Voter || self.declines(status) => EnrolPolicy::NEVER,
             Some(incumbent) => EnrolPolicy::Wait { incumbent, at_most: self.grace },
             None => EnrolPolicy::Enrol,
@@ -228,6 +235,11 @@ impl Election {
         // Without ZooKeeper, no other candidate could be elected.
         let limit = self.catch_up.tick(status, now, self.node.health.has_zookeeper())?;
         Some(self.step_down(status, &format!("this node has not caught up within {} s", limit.as_secs())))
+    }
+
+    /// The nodes' own keepers are available wherever a quorum is, even if this node does not reach them.
+    fn allows_successor(&self) -> bool {
+        self.node.health.has_zookeeper() || self.mesh.is_some()
     }
 
     fn step_down(&mut self, status: &Status, why: &str) -> ElectionAction {
@@ -364,6 +376,9 @@ fn describe(degraded: &Degraded) -> String {
     match degraded {
         Degraded::NoQuorum { heard, needed } => {
             format!("only {heard} of the {needed} members needed for a quorum answer and reach this node")
+        }
+        Degraded::SlowLinks(time) => {
+            format!("the links are slow: a quorum has not answered a ping within {} ms", time.as_millis())
         }
         Degraded::DiskFull => "the disk is nearly full, and another node has free space".to_owned(),
         Degraded::LogUnreadable => "the log cannot be read for a member that lags".to_owned(),

@@ -191,3 +191,22 @@ async fn a_candidate_that_does_not_catch_up_yields_and_gets_more_time_at_its_nex
     election.on_notice(&Notice::Following { epoch: Epoch::ZERO }, &status(NodeRole::Follower));
     assert!(!yields(election, &fetching, 30) && yields(election, &fetching, 33));
 }
+
+#[tokio::test]
+async fn a_nominee_with_slow_links_resigns_and_reports_no_step_down() {
+    let (mut election, _directory) = elected();
+    let (slow, follower) =
+        (Notice::Degraded(Degraded::SlowLinks(Duration::from_secs(1))), status(NodeRole::Follower));
+    assert_eq!(election.on_notice(&slow, &follower), None, "no other node could be elected");
+    election.node.health.set_zookeeper(CONNECTED);
+    assert_eq!(election.on_notice(&slow, &follower), Some(ElectionAction::StepDown));
+    assert_eq!(election.take_errands(), [Errand::Resign]);
+    assert!(!election.node.health.stepped_down_within(RESIGN_COOLDOWN));
+}
+
+#[tokio::test]
+async fn a_nominee_that_is_passed_over_does_not_begin_its_campaign() {
+    let (mut election, _directory) = elected();
+    let action = election.on_event(ElectionEvent::Unseated, &status(NodeRole::Follower));
+    assert_eq!(action, Some(ElectionAction::StepDown));
+}

@@ -14,8 +14,6 @@ mutants! {
     LeaderCountsUnsynced,
     /// A follower votes before it has synced.
     VotesBeforeSync,
-    /// The shell reports a sync to the replica only after the votes are sent.
-    SyncToldLate,
     /// An append of a lower epoch than promised is accepted.
     AcceptsBelowPromise,
     /// An entry of an old epoch is committed by counting (Raft's figure 8).
@@ -258,8 +256,6 @@ mutants! {
     ChangesOverlap,
     /// A candidate leads although the log that it has adopted lacks its promotion.
     LearnerLeads,
-    /// A node that has lost its disk comes back under its old identity.
-    AmnesiacVotes,
 
     // Damage (docs/design/recovery.md#damage).
     /// A node serves reads from a damaged state.
@@ -556,6 +552,14 @@ mutants! {
     UnreachableLeaderTrusted,
     /// Nobody passes over a nominee that does not take over.
     NomineeAwaited,
+    /// A nominee campaigns without a round trip with a quorum.
+    SlowNomineeCampaigns,
+    /// A node's keeper stays the leader of its ensemble after its links have become slow.
+    SlowKeeperLeads,
+    /// Damage of a database that a snapshot has replaced counts against its successor.
+    ReplacedDamageCounts,
+    /// Damage of a new database is forgotten if it is found before the replica learns of the snapshot.
+    EarlyDamageForgotten,
     /// A chunk that is still on its way is sent again.
     SlowChunksRepeated,
     /// An append that is still on its way is sent again.
@@ -708,6 +712,16 @@ mutants! {
     DamagedMembersWait,
     /// Connections may take all descriptors.
     SocketsUnbounded,
+    /// The owner learns of a sync only after the votes that waited for it have left.
+    SyncToldLate,
+    /// A node that has lost its disk comes back under its old identity.
+    AmnesiacVotes,
+    /// Each attempt at a write of etcd's port has a request id of its own.
+    RetryGetsNewId,
+    /// The next in line does not delete the znode of a leader that a quorum suspects.
+    DeadLeaderKeepsPlace,
+    /// After all sessions were lost, the others do not let the leader enrol first.
+    IncumbentIgnored,
 
     // The store of kvd (docs/design/store.md). The model test of `daemon/state` finds them.
     /// A table is not synced.

@@ -224,6 +224,7 @@ pub fn log_step_down(cause: Degraded) {
         Degraded::NoQuorum { heard, needed } => {
             tracing::warn!(heard, needed, "stepping down: too few servers respond");
         }
+        Degraded::SlowLinks(_) => tracing::warn!("not campaigning: the other servers answer too late"),
         Degraded::DiskFull => tracing::warn!("stepping down: the disk is nearly full"),
         Degraded::LogUnreadable => tracing::warn!("stepping down: the log cannot be read"),
         Degraded::LogStalled(_) | Degraded::StateStalled(_) | Degraded::ReadsStalled(_) => {

@@ -399,6 +399,8 @@ pub enum Degraded {
     StateStalled(Duration),
     /// The keys that the leader's requests need have not come from its disk for this long.
     ReadsStalled(Duration),
+    /// A quorum is connected, but has not answered the nominee's ping for this long.
+    SlowLinks(Duration),
     /// The leader's reads of entries that a replica lacks fail or hang, while another voter is up to date.
     LogUnreadable,
     /// The leader's disk is nearly full, while an up-to-date voter has free space.

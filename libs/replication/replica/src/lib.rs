@@ -37,6 +37,7 @@ mod log;
 mod machine;
 mod machine_turn;
 mod membership;
+mod nomination;
 mod outbox;
 mod pace;
 mod progress;

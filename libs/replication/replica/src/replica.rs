@@ -23,6 +23,7 @@ use crate::follower::Follower;
 use crate::input::{Election, Input, Recovered, Settings};
 use crate::leader::Leader;
 use crate::machine::{LeaseRequest, Machine};
+use crate::nomination::Nomination;
 use crate::pull::Puller;
 use crate::push::Pusher;
 use crate::reads::Reader;
@@ -50,6 +51,7 @@ pub struct Replica<M: Machine> {
     deferred: Option<entries::DeferredAppend<M>>,
     detector: FailureDetector,
     candidacy: Candidacy,
+    nomination: Nomination,
     puller: Puller,
     pusher: Pusher,
     /// A new base of the log, which waits for the snapshot that has allowed it.
@@ -83,6 +85,7 @@ impl<M: Machine> Replica<M> {
             deferred: None,
             detector: FailureDetector::default(),
             candidacy: Candidacy::default(),
+            nomination: Nomination::default(),
             puller: Puller::default(),
             pusher: Pusher::default(),
             early_base: None,
@@ -119,8 +122,13 @@ impl<M: Machine> Replica<M> {
                 self.resume_appends();
             }
             Input::Trimmed(base) => self.trimmed(base),
-            Input::Elected { counter } => self.campaign(Epoch::new(counter, self.core.me)),
-            Input::StepDown => self.step_down(StepDownReason::Requested),
+            Input::Elected { counter } => {
+                self.nominate(Epoch::new(counter, self.core.me), Election::External)
+            }
+            Input::StepDown => {
+                self.nomination.cancel();
+                self.step_down(StepDownReason::Requested);
+            }
             Input::OnlyCopies(voters) => {
                 self.core.restored_from_copies = true;
                 self.core.witnessed_voters = voters;
@@ -157,6 +165,7 @@ impl<M: Machine> Replica<M> {
 
     /// The effects of all inputs since the last call. `entropy` is a random number.
     pub fn flush(&mut self, entropy: u64) -> Effects<M::Payload> {
+        self.drive_nomination();
         if let Role::Candidate(candidate) = &mut self.role
             && let Some(leader) = candidate.drive(&mut self.core, &mut self.puller)
         {
@@ -283,6 +292,8 @@ impl<M: Machine> Replica<M> {
                 self.candidacy.on_leaderless(&mut self.core, from, promise, last);
                 self.check_leader();
             }
+            PeerMessage::Ping => self.nomination.on_ping(&mut self.core, from, correlation),
+            PeerMessage::Pong => self.nomination.on_pong(from, correlation),
             // These concern only the state, so kvd's shell handles them.
             PeerMessage::Rows { .. } | PeerMessage::RowsReply { .. } => {}
         }
@@ -305,6 +316,7 @@ impl<M: Machine> Replica<M> {
             Role::Candidate(candidate) => candidate.tick(&mut self.core, &self.puller),
             Role::Leader(leader) => leader.tick(&mut self.core, &self.detector),
         }
+        self.nomination.tick(pause, &self.core.settings);
         self.core.machine.tick(self.core.now);
         self.tick_membership();
         self.detector.tick(self.core.now);
@@ -327,7 +339,7 @@ impl<M: Machine> Replica<M> {
             }
             Election::BuiltIn => {
                 if let Some(epoch) = self.candidacy.poll(&mut self.core, is_leaderless) {
-                    self.campaign(epoch);
+                    self.nominate(epoch, Election::BuiltIn);
                 }
             }
         }
@@ -357,6 +369,7 @@ impl<M: Machine> Replica<M> {
     fn peer_down(&mut self, node: NodeId) {
         self.core.links.remove(&node);
         self.pusher.end(node);
+        self.nomination.on_peer_down(node);
         // It would count as a sign of life.
         self.deferred.take_if(|deferred| deferred.from == node);
         if let Role::Leader(leader) = &mut self.role {

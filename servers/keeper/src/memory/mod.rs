@@ -4,6 +4,7 @@
 //! dropped never returns to the same ensemble**. The program forms a new one instead, as it does when the members
 //! change or the log is [full](MemoryKeeper::is_full).
 
+mod lag;
 mod links;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,6 +20,7 @@ use quorumkv_protocol::peer::PeerEnvelope;
 use quorumkv_replica::{self as replica, LogRecord, Notice, Outgoing, PersistId, Recovered, Task, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use self::lag::Lag;
 use self::links::{LinkMessage, Links};
 use crate::core::state::State;
 use crate::core::txn::LoggedTxn;
@@ -61,8 +63,8 @@ pub enum Event {
     Tick,
     /// This keeper should lead the new ensemble, without waiting for an election.
     Lead,
-    /// Messages reach this member.
-    Up(NodeId),
+    /// Messages reach this member, which speaks this version of the protocol.
+    Up(NodeId, u16),
     /// Messages to or from this member may have been lost. None reaches it until it is [up](Self::Up) again.
     Interrupted(NodeId),
     /// This member's process is gone.
@@ -93,6 +95,8 @@ pub struct MemoryKeeper {
     keeper: Keeper,
     driver: Driver<Keeper>,
     links: Links,
+    lag: Lag,
+    failover: Duration,
     /// The packets that each connection is not ready for.
     held: BTreeMap<ConnectionId, VecDeque<Bytes>>,
     paused_replies: Vec<ConnectionId>,
@@ -132,6 +136,8 @@ impl MemoryKeeper {
             keeper: Keeper::new(State::first(members.clone()), settings, reading(at, Duration::ZERO)),
             driver: Driver::with_settings(me, &Recovered::fresh(), members, of_replica),
             links: Links::default(),
+            lag: Lag::default(),
+            failover,
             held: BTreeMap::new(),
             paused_replies: Vec::new(),
             persisted: None,
@@ -173,7 +179,10 @@ impl MemoryKeeper {
         match event {
             Event::Tick => self.tick(),
             Event::Lead => self.driver.handle(at, replica::Input::Elected { counter: 1 }),
-            Event::Up(node) => self.driver.handle(at, replica::Input::PeerUp(node)),
+            Event::Up(node, protocol) => {
+                self.driver.handle(at, replica::Input::PeerProtocol { node, protocol });
+                self.driver.handle(at, replica::Input::PeerUp(node));
+            }
             Event::Interrupted(node) => {
                 self.driver.handle(at, replica::Input::PeerDown(node));
                 self.break_links(node);
@@ -208,6 +217,9 @@ impl MemoryKeeper {
 
     fn tick(&mut self) {
         self.driver.handle(self.at, replica::Input::Tick);
+        if self.lag.tick(self.driver.replica.lease(), self.at, self.failover) {
+            self.driver.handle(self.at, replica::Input::StepDown);
+        }
         self.driver.fail_barriers(reading(self.at, self.awake), &mut self.keeper);
         let silence = self.driver.leader().map(|_| self.at.since(self.driver.replica.status().leader_heard));
         // Their pings are not read.

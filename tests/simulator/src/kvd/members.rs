@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::NodeRole;
 use quorumkv_protocol::membership::{Change, ChangeRequest, Configuration, Member};
 use quorumkv_protocol::{ClientId, EntryId, NodeId, RequestId};
@@ -222,7 +221,6 @@ impl World {
             return;
         }
         self.crash(id);
-        mutant!(AmnesiacVotes => return self.start_with_old_identity(id));
         self.summary.amnesias += 1;
         self.note(|_| format!("{id} has lost its disk"));
         self.mark_lost(id);

@@ -478,7 +478,6 @@ impl World {
                 return;
             }
             let Some((batch, messages)) = node.disk.sync() else { break };
-            mutant!(SyncToldLate => self.report_sync_late(id, incarnation, batch));
             for message in messages {
                 self.send(id, message);
             }
@@ -486,6 +485,6 @@ impl World {
                 break;
             }
         }
-        mutant!(SyncToldLate => (), else self.input(id, Input::Persisted(upto)));
+        self.input(id, Input::Persisted(upto));
     }
 }

@@ -200,6 +200,8 @@ pub(crate) fn message(message: &PeerMessage<Mutation>) -> String {
         PeerMessage::Doubt { epoch: of } => format!("Doubt {}", epoch(*of)),
         PeerMessage::Rows { at, .. } => format!("Rows after {}", id(*at)),
         PeerMessage::RowsReply { .. } => "RowsReply".to_owned(),
+        PeerMessage::Ping => "Ping".to_owned(),
+        PeerMessage::Pong => "Pong".to_owned(),
         PeerMessage::Leaderless { promise, last } => {
             format!("Leaderless, promised {}, last {}", epoch(*promise), id(*last))
         }

@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use quorumkv_fuzzing::{Case, fuzz};
 use quorumkv_protocol::frame;
+use quorumkv_protocol::hello::VERSIONS;
 
 use super::simulation::World;
 use crate::peers::announcement::Message;
@@ -23,7 +24,7 @@ fn mesh_message() {
         let Ok(message) = frame::decode::<Message>(&case.bytes) else { return };
         let mut world = World::new(0, &[1, 2]);
         for participant in world.running.values_mut().take(1) {
-            participant.handle(world.now, 0, Input::Connected(LinkId(0)));
+            participant.handle(world.now, 0, Input::Connected(LinkId(0), VERSIONS.highest));
         }
         world.wire.entry((1, LinkId(0))).or_default().push_back(Some(message));
         world.run(4);

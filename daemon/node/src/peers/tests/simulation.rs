@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorumkv_keeper::core::ConnectionId;
 use quorumkv_keeper::memory::Timing;
 use quorumkv_mutants::{Mutant, switch_for_this_thread};
+use quorumkv_protocol::hello::VERSIONS;
 use quorumkv_protocol::membership::Configuration;
 use quorumkv_protocol::{Epoch, NodeId};
 use quorumkv_replica::Timestamp;
@@ -127,8 +128,8 @@ impl World {
                     self.last_id += 1;
                     let link = LinkId(self.last_id);
                     self.links.insert((from, to), link);
-                    self.handle(from, Input::Connected(link));
-                    self.handle(to, Input::Connected(link));
+                    self.handle(from, Input::Connected(link, VERSIONS.highest));
+                    self.handle(to, Input::Connected(link, VERSIONS.highest));
                 }
             }
             for (node, link) in self.wire.keys().copied().collect::<Vec<_>>() {

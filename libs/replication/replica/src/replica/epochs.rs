@@ -9,11 +9,29 @@ use quorumkv_protocol::{EntryId, Epoch, LogIndex, NodeId};
 use super::{Replica, Role};
 use crate::candidate::Candidate;
 use crate::effects::{LogRecord, Notice, Reply, StepDownReason};
+use crate::input::Election;
 use crate::machine::Machine;
 
 impl<M: Machine> Replica<M> {
-    /// Starts a takeover after the election chose this node.
-    pub(super) fn campaign(&mut self, epoch: Epoch) {
+    /// An election has chosen this node.
+    pub(super) fn nominate(&mut self, epoch: Epoch, by: Election) {
+        if self.nomination.begin(&self.core, epoch, by) {
+            self.campaign(epoch);
+        }
+    }
+
+    /// Campaigns when a quorum has answered the nominee.
+    pub(super) fn drive_nomination(&mut self) {
+        if self.nomination.is_own() && !self.detector.is_leaderless(&self.core, self.heard()) {
+            self.nomination.cancel();
+        }
+        if let Some(epoch) = self.nomination.drive(&mut self.core) {
+            self.campaign(epoch);
+        }
+    }
+
+    /// Starts a takeover.
+    fn campaign(&mut self, epoch: Epoch) {
         if !self.core.is_voter() {
             return self.core.out.notice(Notice::NotAVoter);
         }
@@ -92,6 +110,7 @@ impl<M: Machine> Replica<M> {
             self.core.protocol_violation(leader, "message carries an epoch that this node leads");
             return false;
         }
+        self.nomination.on_leader();
         self.follower.on_leader_message(&mut self.core, leader, epoch);
         true
     }

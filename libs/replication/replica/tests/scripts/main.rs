@@ -250,10 +250,16 @@ fn the_deliberate_bugs_of_restarts_expose_a_value_that_was_never_committed() {
 #[test]
 fn the_scripts_of_sick_nodes_show_the_deliberate_bugs() {
     use quorumkv_mutants::Mutant::{
-        LeaderJudgedAlone, NomineeAwaited, StalledLeaderStays, UnreachableLeaderTrusted,
+        LeaderJudgedAlone, NomineeAwaited, SlowNomineeCampaigns, StalledLeaderStays, UnreachableLeaderTrusted,
     };
     let script = include_str!("sickness.txt");
-    for bug in [StalledLeaderStays, LeaderJudgedAlone, UnreachableLeaderTrusted, NomineeAwaited] {
+    for bug in [
+        StalledLeaderStays,
+        LeaderJudgedAlone,
+        UnreachableLeaderTrusted,
+        NomineeAwaited,
+        SlowNomineeCampaigns,
+    ] {
         quorumkv_mutants::switch_for_this_thread(Some(bug));
         assert!(play(script) != script, "{bug:?}");
     }
@@ -267,7 +273,8 @@ fn writes_that_wait_for_the_first_leader_use_up_no_version_without_a_change() {
     let first_put_has_version_two = |bug| {
         switch_for_this_thread(bug);
         let mut cluster = Cluster::counting(3);
-        let commands = "lead 1 1; delete 1 absent; write 1 k=v; run 0ms 1 2 3";
+        let commands =
+            "lead 1 1; deliver 1 -> 2; deliver 2 -> 1; delete 1 absent; write 1 k=v; run 0ms 1 2 3";
         let effects: Vec<_> = commands.split(';').flat_map(|command| run(&mut cluster, command)).collect();
         let answer = effects.iter().find(|effect| effect.contains("answers t2")).expect("an answer");
         answer.contains("written at 2")

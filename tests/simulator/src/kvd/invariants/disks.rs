@@ -19,7 +19,10 @@ const MAX_STEP: Duration = Duration::from_millis(50);
 /// What one process was told about disks.
 #[derive(Default)]
 pub(super) struct Disks {
-    is_full: bool,
+    /// Since when its own disk is full.
+    full_since: Option<Timestamp>,
+    /// Whether an external election has chosen it. Its campaign follows a round trip later.
+    is_nominated: bool,
     /// Whether each peer has reported a full disk to the leader of an epoch, and when it last reported. The
     /// time is cleared when a full peer is removed, since the leader may then forget its report.
     peers: BTreeMap<(Epoch, NodeId), (bool, Option<Timestamp>)>,
@@ -45,11 +48,10 @@ impl Disks {
     ) -> bool {
         let process = node.process.as_ref().expect("it was awake");
         let (status, members) = (process.replica.status(), process.replica.configuration());
-        let mut abstains = self.is_full && members.voters.len() > 1;
         for input in inputs {
             match input {
-                Input::DiskFull(is_full) => (self.is_full, abstains) = (*is_full, false),
-                Input::Elected { .. } => abstains = false,
+                Input::DiskFull(is_full) => self.full_since = is_full.then_some(now),
+                Input::Elected { .. } => self.is_nominated = true,
                 Input::Persisted(_) => self.synced = now,
                 Input::Message { from, envelope } => {
                     if let PeerMessage::HeartbeatReply(reply) = &envelope.body {
@@ -63,8 +65,13 @@ impl Disks {
             reported.take_if(|_| *is_full && members.member(peer).is_none());
         }
         let follows = status.role == NodeRole::Follower;
-        let is_early = self.leader_heard.is_some_and(|heard| now.since(heard) < Duration::from_secs(1));
+        // A disk that has filled after the leader was last heard may have done so after the node has chosen itself.
+        let is_early = self.leader_heard.zip(self.full_since).is_some_and(|(heard, full_since)| {
+            full_since < heard && now.since(heard) < Duration::from_secs(1)
+        });
+        let abstains = !self.is_nominated && members.voters.len() > 1;
         assert!(follows || !abstains || !is_early, "{id} campaigns at once with a full disk");
+        self.is_nominated &= follows;
         self.leader_heard = status.leader.filter(|_| follows).map(|_| status.leader_heard);
 
         let (stepped, promise) = std::mem::replace(&mut self.previous, (now, Some(status.promise)));
@@ -92,7 +99,7 @@ impl Disks {
         let (epoch, members) = (replica.status().promise, replica.configuration());
         let report = |voter| {
             if voter == id {
-                Some((self.is_full, Some(now)))
+                Some((self.full_since.is_some(), Some(now)))
             } else {
                 self.peers.get(&(epoch, voter)).copied()
             }

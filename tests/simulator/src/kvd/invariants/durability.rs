@@ -61,6 +61,8 @@ pub(super) fn check_message(id: NodeId, message: &Outgoing, nodes: &BTreeMap<Nod
         | PeerMessage::Doubt { .. }
         | PeerMessage::Leaderless { .. }
         | PeerMessage::Rows { .. }
-        | PeerMessage::RowsReply { .. } => {}
+        | PeerMessage::RowsReply { .. }
+        | PeerMessage::Ping
+        | PeerMessage::Pong => {}
     }
 }

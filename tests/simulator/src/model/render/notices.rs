@@ -53,6 +53,7 @@ pub(crate) fn notice(notice: &Notice) -> String {
         Notice::Degraded(Degraded::LogStalled(time)) => format!("is degraded: its log stalls for {time:?}"),
         Notice::Degraded(Degraded::StateStalled(time)) => format!("is degraded: no apply for {time:?}"),
         Notice::Degraded(Degraded::ReadsStalled(time)) => format!("is degraded: no read for {time:?}"),
+        Notice::Degraded(Degraded::SlowLinks(time)) => format!("is degraded: no pong for {time:?}"),
         Notice::Diverged { node: other, from } => format!("{} differs after {from}", node(*other)),
         Notice::TooFarBehind { node: other } => format!("{} is too far behind", node(*other)),
         Notice::Restoring { source } => format!("is restored from {}", node(*source)),
