@@ -8,7 +8,7 @@ use futures::future::{join_all, try_join_all};
 use quorumkv_chaos::etcd::{EtcdApi, Ports};
 use quorumkv_checker::transactional::{Tolerance, check};
 use quorumkv_etcd::client::Client as EtcdClient;
-use quorumkv_etcd::messages::{LeaseGrantRequest, PutRequest, RangeRequest, Rpc};
+use quorumkv_etcd::messages::{LeaseGrantRequest, PutRequest, PutResponse, RangeRequest, Rpc};
 use quorumkv_etcd::status::Status;
 use quorumkv_workload::{Settings, Workload};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,6 +22,9 @@ pub(crate) const ETCD_PORT: u16 = 2379;
 
 pub(crate) const LEASE_TTL: Duration = Duration::from_secs(16);
 
+/// The beginning of a line with which a probe reports a wrong answer.
+pub(crate) const VIOLATION: &str = "wrong answer:";
+
 /// All clocks run at one rate. Leases may end late by as much as in the chaos test.
 const TOLERANCE: Tolerance = Tolerance { clock_drift_percent: 1, expiry_delay: 10_000_000_000 };
 
@@ -33,7 +36,7 @@ const PROBE_KEYS: u32 = 24;
 
 #[derive(Clone, Copy, Subcommand)]
 pub(crate) enum Client {
-    /// Prints the outcome of writes and health checks at each member, for ever
+    /// Prints the outcome of writes and health checks at each member, and wrong answers, for ever
     #[command(hide = true)]
     Probe { nodes: u8 },
     /// Runs the transactional workload on both ports until SIGTERM, and checks its histories
@@ -54,7 +57,7 @@ impl Client {
     pub(crate) fn run(self) -> Result<()> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             match self {
-                Self::Probe { nodes } => _ = join_all((0..nodes).map(probe)).await,
+                Self::Probe { nodes } => _ = join_all((0..nodes).map(|node| probe(node, nodes))).await,
                 Self::Workload { nodes } => workload(nodes).await?,
                 Self::Bulk { nodes } => bulk(nodes).await,
                 Self::Lease { nodes } => lease(nodes - 1).await,
@@ -70,19 +73,38 @@ fn address(node: u8, port: u16) -> String {
 }
 
 /// Each attempt has a connection of its own, and waits for no other.
-async fn probe(node: u8) {
+async fn probe(node: u8, nodes: u8) {
     let report = move |kind: &str, has_passed: bool| println!("probe {node} {kind} {has_passed}");
     for turn in 0_u32.. {
         tokio::spawn(async move {
             // Such values fill tables of their own, since they cannot be compressed.
             let value = Vec::from_iter(std::iter::repeat_with(|| fastrand::u8(..)).take(5000));
             let put = PutRequest::new(format!("probe/{node}/{}", turn % PROBE_KEYS), value);
-            report("write", call(node, put).await.is_ok());
+            let written = call(node, PutRequest { prev_kv: true, ..put.clone() }).await;
+            report("write", written.is_ok());
+            if let Ok(response) = written {
+                check_write(put, response, fastrand::u8(..nodes)).await;
+            }
         });
         tokio::spawn(async move { report("health", passes(node, ETCD_PORT, "/health").await) });
         let (kind, path) = if turn % 2 == 0 { ("live", "/health/live") } else { ("ready", "/health/ready") };
         tokio::spawn(async move { report(kind, passes(node, ADMIN_PORT, path).await) });
         sleep(Duration::from_millis(400)).await;
+    }
+}
+
+/// Requires that a write was applied once, and that `reader` shows it at once. The workload is too light to
+/// read a key that soon after its write.
+async fn check_write(put: PutRequest, response: PutResponse, reader: u8) {
+    let is_repeated = response.prev_kv.is_some_and(|previous| previous.value == put.value);
+    let written = response.header.map_or(0, |header| header.revision);
+    if is_repeated {
+        println!("{VIOLATION} the write of revision {written} was applied twice");
+    }
+    if let Ok(read) = call(reader, RangeRequest::key(put.key)).await
+        && read.kvs.first().is_none_or(|found| found.mod_revision < written)
+    {
+        println!("{VIOLATION} a read at node {reader} misses the acknowledged write of revision {written}");
     }
 }
 

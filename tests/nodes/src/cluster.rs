@@ -9,7 +9,7 @@ use anyhow::{Result, bail, ensure};
 use fastrand::Rng;
 use quorumkv_kernel::{Host, Kernel, ProcessId, Program, Report};
 
-use crate::clients::{ETCD_PORT, PORT};
+use crate::clients::{ETCD_PORT, PORT, VIOLATION};
 use crate::options::Options;
 use crate::probes::Probes;
 
@@ -47,11 +47,15 @@ pub(crate) struct Cluster<'a> {
     pub(crate) leaker: Host,
     /// The node that has last become the leader.
     pub(crate) leader: usize,
+    /// How often a node has become the leader.
+    pub(crate) epochs: u32,
     pub(crate) probes: Probes,
     /// What was done to the cluster.
     pub(crate) story: Vec<String>,
     /// Whether stored data is gone for good, so that some keys cannot be read.
     pub(crate) has_lost_keys: bool,
+    /// Whether all members were put back to older copies.
+    pub(crate) has_lost_writes: bool,
     /// Whether a link refuses new connections.
     pub(crate) has_closed_links: bool,
     shape: Shape,
@@ -108,8 +112,10 @@ impl<'a> Cluster<'a> {
             leaker: kernel.add_host(1)?,
             probes: Probes::new(shape.size),
             leader: 0,
+            epochs: 0,
             story: Vec::new(),
             has_lost_keys: false,
+            has_lost_writes: false,
             has_closed_links: false,
             workload: None,
             ends: BTreeMap::new(),
@@ -278,7 +284,10 @@ impl<'a> Cluster<'a> {
             Report::Line(line) => {
                 self.trace(&source, &line);
                 ensure!(!line.contains("panicked at"), "{source}: {line}");
-                self.leader = node.filter(|_| line.contains("became leader")).unwrap_or(self.leader);
+                ensure!(self.has_lost_writes || !line.starts_with(VIOLATION), "{line}");
+                if let Some(node) = node.filter(|_| line.contains("became leader")) {
+                    (self.leader, self.epochs) = (node, self.epochs + 1);
+                }
                 self.ends.insert(process, (line, None));
             }
             Report::Exit(status) => {

@@ -2,20 +2,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::ValueEnum;
 use fastrand::Rng;
 use quorumkv_kernel::{DiskFault, Effect, LinkFault, Operation};
 
 use crate::clients::{ADMIN_PORT, ETCD_PORT, LEASE_TTL, PORT};
 use crate::cluster::{Cluster, MAX_FILES};
-use crate::faults::{Fault, pick};
-
-/// Most faults show within this time. An episode lasts longer while a member that should serve does not.
-const HOLD: Duration = Duration::from_secs(3);
-
-/// The longest pause after the loss of the leader. A sick nominee is passed over before any session could expire.
-const MAX_TAKEOVER: Duration = Duration::from_secs(5);
+use crate::faults::{Fault, HOLD, pick, victims};
+use crate::takeovers::{elect_over_slow_links, fail_over, restart_follower, take_over};
 
 /// The time of a sync if all disks are slow.
 const SLOW_SYNC: Duration = Duration::from_millis(1500);
@@ -31,8 +26,16 @@ pub(crate) enum Episode {
     Disk,
     /// The same while clients write a gigabyte a minute
     DiskUnderLoad,
+    /// The leader alone is killed, is paused, loses its power, or cannot sync its log
+    Failover,
     /// A follower is sick, and then the leader is lost
     Takeover,
+    /// The same, and the links of that follower are slow
+    SlowTakeover,
+    /// All links are slow, and the leader restarts
+    SlowNetwork,
+    /// A follower restarts
+    Restart,
     /// A client leaks connections to the ports of a member
     Leak,
     /// The directory of a member is emptied, or replaced by an older copy
@@ -85,7 +88,11 @@ impl Episode {
                 cluster.kernel.kill(load);
                 Some(pause)
             }
-            Self::Takeover => Some(take_over(cluster)?),
+            Self::Failover => Some(fail_over(cluster)?),
+            Self::Takeover => Some(take_over(cluster, Fault::any)?),
+            Self::SlowTakeover => Some(take_over(cluster, Fault::of_slow_links)?),
+            Self::SlowNetwork => elect_over_slow_links(cluster).map(|()| None)?,
+            Self::Restart => Some(restart_follower(cluster)?),
             Self::Leak => leak(cluster).map(|()| None)?,
             Self::LostDisk => Some(lose_disk(cluster)?),
             Self::Amnesia => forget(cluster).map(|()| None)?,
@@ -103,16 +110,6 @@ impl Episode {
         cluster.heal()?;
         Ok(pause)
     }
-}
-
-/// The members in a random order, in which the leader is often the first.
-fn victims(cluster: &mut Cluster<'_>) -> Vec<usize> {
-    let mut members = cluster.all();
-    cluster.random.shuffle(&mut members);
-    if cluster.random.bool() {
-        members.sort_by_key(|&node| node != cluster.leader);
-    }
-    members
 }
 
 fn sicken_minority(
@@ -139,25 +136,6 @@ fn sicken_minority(
         }
     }
     cluster.demand_writes(healthy, time)
-}
-
-fn take_over(cluster: &mut Cluster<'_>) -> Result<Duration> {
-    let (leader, mut healthy, mut links) = (cluster.leader, victims(cluster), Vec::new());
-    healthy.retain(|&node| node != leader);
-    let (sick, fault) = (healthy.remove(0), Fault::any(&mut cluster.random));
-    cluster.inject(sick, &fault, &mut links)?;
-    cluster.run_for_up_to(Duration::from_secs(1))?;
-    let loss = pick(&mut cluster.random, &[Fault::Kill, Fault::Kill, Fault::PowerCut]);
-    cluster.inject(leader, &loss, &mut links)?;
-    // Of three members, the majority needs the former leader.
-    if cluster.nodes.len() == 3 {
-        cluster.run_for_up_to(Duration::from_secs(1))?;
-        cluster.start(leader)?;
-        healthy.push(leader);
-    }
-    let pause = cluster.demand_writes(&healthy, HOLD)?;
-    ensure!(pause < MAX_TAKEOVER, "the takeover has let a member serve no write for {pause:.1?}");
-    Ok(pause)
 }
 
 fn leak(cluster: &mut Cluster<'_>) -> Result<()> {
@@ -279,6 +257,7 @@ fn damage_everywhere(cluster: &mut Cluster<'_>) -> Result<()> {
 fn put_copies_back(cluster: &mut Cluster<'_>) -> Result<()> {
     // The writes after the copies are lost, so no history could be right.
     cluster.finish_workload()?;
+    cluster.has_lost_writes = true;
     cluster.tell("each directory is copied in turn, and all copies are put back".to_owned());
     victims(cluster).into_iter().try_for_each(|node| cluster.take_copy(node))?;
     cluster.all().into_iter().try_for_each(|node| cluster.put_copy_back(node))?;

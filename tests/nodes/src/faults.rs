@@ -8,6 +8,9 @@ use quorumkv_kernel::{DiskFault, Effect, Host, LinkFault, Operation};
 
 use crate::cluster::Cluster;
 
+/// Most faults show within this time. An episode lasts longer while a member that should serve does not.
+pub(crate) const HOLD: Duration = Duration::from_secs(3);
+
 /// The files of a disk fault: all, the log, or the state.
 const PREFIXES: [&str; 3] = ["data", "data/log", "data/state"];
 
@@ -42,6 +45,16 @@ pub(crate) fn pick<T: Clone>(random: &mut Rng, choices: &[T]) -> T {
     choices[random.usize(..choices.len())].clone()
 }
 
+/// The members in a random order, in which the leader is often the first.
+pub(crate) fn victims(cluster: &mut Cluster<'_>) -> Vec<usize> {
+    let mut members = cluster.all();
+    cluster.random.shuffle(&mut members);
+    if cluster.random.bool() {
+        members.sort_by_key(|&node| node != cluster.leader);
+    }
+    members
+}
+
 impl Fault {
     pub(crate) fn of_process(random: &mut Rng) -> Self {
         pick(random, &[Self::Kill, Self::PowerCut, Self::Stop, Self::Pause, Self::NoDescriptors])
@@ -51,6 +64,15 @@ impl Fault {
         let slow = LinkFault::Slow(Duration::from_millis(random.u64(20..2000)));
         let fault =
             pick(random, &[LinkFault::Cut, LinkFault::Cut, LinkFault::NoDial, LinkFault::NoDial, slow]);
+        Self::at_links(random, fault)
+    }
+
+    pub(crate) fn of_slow_links(random: &mut Rng) -> Self {
+        let fault = LinkFault::Slow(Duration::from_millis(random.u64(100..2000)));
+        Self::at_links(random, fault)
+    }
+
+    fn at_links(random: &mut Rng, fault: LinkFault) -> Self {
         let direction = pick(random, &[Direction::In, Direction::Out, Direction::Both]);
         Self::Links(pick(random, &[Side::Peers, Side::Peers, Side::ZooKeeper, Side::Both]), direction, fault)
     }

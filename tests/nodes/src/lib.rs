@@ -13,6 +13,7 @@ mod options;
 mod probes;
 mod run;
 mod stored;
+mod takeovers;
 
 use std::collections::BTreeMap;
 use std::num::NonZero;

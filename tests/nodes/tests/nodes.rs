@@ -45,7 +45,7 @@ macro_rules! episodes {
 }
 
 episodes!(short: process 1, links 2, disk 2, leak 1, lost_disk 1, blackout 1, read_errors 1, damage_everywhere 1, copies 1);
-episodes!(long: disk_under_load 2, takeover 4, amnesia 2, roll 2, slow_disks 1, damage 4);
+episodes!(long: disk_under_load 2, failover 4, takeover 4, slow_takeover 4, slow_network 2, restart 2, amnesia 2, roll 2, slow_disks 1, damage 4);
 
 /// A test for each deliberate bug: the kind of episode that finds it, and a part of the verdict.
 macro_rules! bugs {
@@ -74,7 +74,7 @@ macro_rules! bugs {
 
 /// The run that fails with the bug has to pass without it.
 fn is_found(bug: &str, episode: &str, verdict: &str) {
-    let (status, output) = nodes(&format!("--jobs 1 --seeds 40 --fail-fast --only {episode} --bug {bug}"));
+    let (status, output) = nodes(&format!("--jobs 1 --seeds 100 --fail-fast --only {episode} --bug {bug}"));
     let failure = output.lines().find(|line| line.contains("FAILED")).unwrap_or_default();
     assert!(status == Some(FAILED) && failure.contains(verdict), "{output}");
     let seed = failure.split([' ', ':']).nth(1).expect("the line begins with its seed");
@@ -89,6 +89,13 @@ bugs! {
     sockets_unbounded "leak" "liveness probe",
     unreachable_leader_trusted "links" "no write",
     nominee_awaited "takeover" "no write",
+    slow_nominee_campaigns "slow-takeover" "no write",
+    stalled_leader_stays "failover" "still leads",
+    dead_leader_keeps_place "failover" "no write",
+    incumbent_ignored "restart" "changed the leader",
+    sync_told_late "links" "misses",
+    amnesiac_votes "amnesia" "misses",
+    retry_gets_new_id "slow-takeover" "twice",
     healthy_before_vote "roll" "passes /health",
     slow_commits_lengthen_leases "slow-disks" "a lease",
 }

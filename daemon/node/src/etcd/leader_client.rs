@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumkv_etcd::status::Status;
+use quorumkv_mutants::mutant;
 use quorumkv_net::Backoff;
 use quorumkv_protocol::access::Actor;
 use quorumkv_protocol::client::Failure;
@@ -121,9 +122,9 @@ impl LeaderClient {
     }
 
     /// Sends a write until it is executed, or rejected without any effect.
-    async fn decide(
-        &self,
-        write: &mut OpenWrite<'_>,
+    async fn decide<'a>(
+        &'a self,
+        write: &mut OpenWrite<'a>,
         mut first: Option<Box<Attempt>>,
     ) -> Result<Result<CommandResult, Rejection>, Status> {
         if let Err(reason) = write.command.validate() {
@@ -134,6 +135,7 @@ impl LeaderClient {
             let attempt = if let Some(attempt) = first.take() {
                 *attempt
             } else {
+                mutant!(RetryGetsNewId => write.ticket = self.node.open_calls.begin());
                 let Proposal { request, actor } = write.proposal();
                 self.send(LeaderOperation::Command(request), actor, write.deadline).await
             };

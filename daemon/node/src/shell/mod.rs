@@ -25,6 +25,8 @@ mod run;
 mod succession;
 mod takeover;
 mod vacancy;
+#[cfg(debug_assertions)]
+mod wrong;
 
 pub use error::{REMOVED, RunError};
 pub use run::run;

@@ -8,6 +8,7 @@ use kvd_old_formats::{ConversionError, needs_conversion};
 use kvd_state::{Options, State};
 use quorumkv_links::Routes;
 use quorumkv_links::log::Synced;
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::client::DamagedPart;
 use quorumkv_replica::{PersistId, Recovered};
 use quorumkv_wal as wal;
@@ -68,6 +69,7 @@ pub(super) fn open(
             known_durable: if is_sole_voter { state.applied().index.get() } else { 0 },
         };
         let (routes, metrics, done) = (Arc::clone(routes), Arc::clone(metrics), done.clone());
+        let done = mutant!(SyncToldLate => super::wrong::delay(done), else done);
         let on_durable = move |last: Option<PersistId>, Synced { records, bytes, took }| {
             if records > 0 {
                 metrics.log_synced(records, bytes, took);

@@ -130,7 +130,8 @@ impl StartCounter {
     /// Compares the directory with what ZooKeeper knows.
     async fn judge(&self) -> StartVerdict {
         let (known, needs_copies) = tokio::join!(self.known(self.node), self.needs_copies());
-        match known.judge(mutant!(OlderCopyContinues => known.count, else self.ours())) {
+        let ours = mutant!(OlderCopyContinues => known.count, AmnesiacVotes => known.count, else self.ours());
+        match known.judge(ours) {
             StartVerdict::Latest(count) if needs_copies => StartVerdict::OnlyCopies(count),
             verdict => verdict,
         }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use kvd_machine::Keyed;
 use quorumkv_links::starts::StartsFile;
 use quorumkv_links::{Dialer, Links, Routes, Tasks};
+use quorumkv_mutants::mutant;
 use quorumkv_protocol::frame::CLIENT_FRAME_LIMIT;
 use quorumkv_protocol::hello::{Hello, Role, VERSIONS};
 use quorumkv_protocol::{ClusterId, NodeId};
@@ -124,6 +125,7 @@ async fn run_once(
         data_dir = data_dir.wipe()?;
     }
     claimed.map(|id| data_dir.adopt(id)).transpose()?;
+    mutant!(AmnesiacVotes => super::wrong::reuse_identity(&mut data_dir, &config)?);
     let identity = data_dir.identity();
     if let Some(membership) = identity.membership.as_ref().filter(|_| data_dir.is_removed()) {
         return Err(RunError::Removed { cluster: membership.cluster, address: config.advertise.to_string() });

@@ -5,6 +5,8 @@
 
 use std::mem;
 
+use quorumkv_mutants::mutant;
+
 /// Damage that a task has found.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Report {
@@ -33,7 +35,7 @@ impl DamageReports {
 
     /// Returns the description if the replica is to be told now. `current` is the database that is the state.
     pub(super) fn screen(&mut self, report: Report, current: u64) -> Option<String> {
-        if report.database != current {
+        if mutant!(ReplacedDamageCounts => false, else report.database != current) {
             return None;
         }
         if current != self.database {
@@ -51,7 +53,8 @@ impl DamageReports {
 
     /// The replica is told that `current` is the state. Returns a report that was waiting for that.
     pub(super) fn installed(&mut self, current: u64) -> Option<Report> {
-        mem::replace(self, Self::new(current)).early
+        let early = mem::replace(self, Self::new(current)).early;
+        mutant!(EarlyDamageForgotten => None, else early)
     }
 }
 
@@ -85,5 +88,19 @@ mod tests {
         let early = reports.installed(2).expect("it was kept");
         assert_eq!(reports.screen(early, 2).as_deref(), Some("damage in 2"));
         assert_eq!(reports.broken.as_deref(), Some("damage in 2"));
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    fn the_deliberate_bugs_are_detected() {
+        use quorumkv_mutants::{Mutant, switch_for_this_thread};
+        let tests: [(_, fn()); 2] = [
+            (Mutant::ReplacedDamageCounts, damage_in_a_replaced_database_does_not_concern_its_successor),
+            (Mutant::EarlyDamageForgotten, damage_in_a_new_database_waits_until_the_replica_knows_of_it),
+        ];
+        for (bug, test) in tests {
+            switch_for_this_thread(Some(bug));
+            assert!(std::panic::catch_unwind(test).is_err(), "{bug:?}");
+        }
     }
 }
