@@ -129,6 +129,9 @@ struct Pending {
     heard: Instant,
     /// When it was probed, if it has not responded since.
     probed: Option<Instant>,
+    /// How long the last probe took, or else the handshake. Without this allowance, a slow link would be dialed in
+    /// time and given up again for ever, so that no write passes and the leader is not replaced either.
+    round_trip: Duration,
 }
 
 /// Forwards the requests in the `queues` until the node exits.
@@ -153,7 +156,18 @@ async fn serve(node: Arc<Node>, queues: Queues, leadership: watch::Receiver<Lead
 impl Pending {
     fn new(node: Arc<Node>, queue: Receiver<Forward>, leadership: watch::Receiver<Leadership>) -> Self {
         let (forwards, heard) = (BTreeMap::new(), Instant::now());
-        Self { node, queue, are_writes: true, leadership, forwards, next: 0, lost: None, heard, probed: None }
+        Self {
+            node,
+            queue,
+            are_writes: true,
+            leadership,
+            forwards,
+            next: 0,
+            lost: None,
+            heard,
+            probed: None,
+            round_trip: Duration::ZERO,
+        }
     }
 
     async fn run(mut self) {
@@ -193,11 +207,12 @@ impl Pending {
         let hello = Hello::new(self.node.topology.cluster(), Role::Forwarder { node: self.node.id });
         let dialer = self.node.dialer.clone();
         self.set_dialing(true);
+        let dialed = Instant::now();
         let error = match self.wait_for(dialer.connect(leader, &hello, PEER_FRAME_LIMIT)).await? {
             None => return Ok(false),
             Some(Err(error)) => error,
             Some(Ok((reader, writer, welcome))) => {
-                self.lost = None;
+                (self.lost, self.round_trip) = (None, dialed.elapsed());
                 self.set_dialing(false);
                 let link = Link::new(leader, welcome.version, reader, writer);
                 let Err(error) = self.serve_connection(link).await else {
@@ -300,7 +315,7 @@ impl Pending {
         let Some(probed) = self.probed else { return Ok(true) };
         // On a slow link, everything that was sent before has to arrive first.
         let allowance: Duration = self.forwards.values().map(Forward::allowance).sum();
-        if PROBE_AFTER + probed.elapsed() >= LEADER_TIMEOUT + allowance {
+        if PROBE_AFTER + probed.elapsed() >= LEADER_TIMEOUT + allowance + self.round_trip {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the leader is unresponsive").into());
         }
         Ok(false)
@@ -362,6 +377,9 @@ impl Pending {
             && matches!(code, ErrorCode::NotLeader | ErrorCode::ShuttingDown | ErrorCode::NotReady)
         {
             return Err(ConnectionError::Refused(message.clone()));
+        }
+        if let Some(probed) = self.probed.filter(|_| response.correlation == PROBE_CORRELATION) {
+            self.round_trip = probed.elapsed();
         }
         self.on_sign_of_life();
         if self.are_writes {

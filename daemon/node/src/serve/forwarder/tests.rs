@@ -144,6 +144,25 @@ async fn an_idle_forwarder_notices_a_silent_leader_and_reports_that_it_dials() {
 }
 
 #[tokio::test]
+async fn a_link_whose_handshake_was_slow_may_answer_as_slowly() {
+    let directory = TempDir::new().expect("a directory");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let (_leadership, watched) = watch::channel(Leadership::Following { epoch: Epoch::ZERO, address });
+    let (_forwarder, queues) = Forwarder::new(TaskTracker::new());
+    let _task =
+        AbortOnDropHandle::new(tokio::spawn(serve(for_tests::node(directory.path()), queues, watched)));
+
+    sleep(LEADER_TIMEOUT * 2).await;
+    let (mut reader, mut writer) = welcome(&listener).await;
+    let RequestEnvelope { correlation, .. } = frames::receive(&mut reader).await.expect("a probe");
+    sleep(LEADER_TIMEOUT).await;
+    let response = ResponseEnvelope { correlation, body: failure(ErrorCode::Overloaded, "late") };
+    frames::send(&mut writer, &response).await.expect("it is sent");
+    frames::receive::<RequestEnvelope>(&mut reader).await.expect("the next probe uses the same connection");
+}
+
+#[tokio::test]
 async fn a_renewal_does_not_wait_behind_writes() {
     let blocked = Blocked::start().await;
     let (reply, _response) = oneshot::channel();
