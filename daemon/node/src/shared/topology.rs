@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorumkv_links::AddressBook;
 use quorumkv_links::frames::{Reader, Writer};
 use quorumkv_protocol::client::NodeRole;
@@ -35,7 +36,7 @@ pub(crate) struct Topology {
     majority: AtomicUsize,
     awaits_move: AtomicBool,
     leadership: watch::Sender<Leadership>,
-    is_dialing_leader: AtomicBool,
+    dialing_leader: Mutex<Option<Duration>>,
     /// The nodes whose last link showed an older release, with their protocol versions (docs/design/upgrades.md).
     older_peers: RwLock<BTreeMap<NodeId, u16>>,
     /// The addresses of the other members.
@@ -130,7 +131,7 @@ impl Topology {
             majority: AtomicUsize::new(0),
             awaits_move: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership::Unknown),
-            is_dialing_leader: AtomicBool::new(false),
+            dialing_leader: Mutex::default(),
             older_peers: RwLock::default(),
             address_book: Arc::default(),
             client_urls: watch::Sender::new(None),
@@ -214,13 +215,13 @@ impl Topology {
         *self.leadership.borrow() != Leadership::Unknown
     }
 
-    /// Whether the forwarder is trying to connect to the leader.
-    pub(crate) fn is_dialing_leader(&self) -> bool {
-        self.is_dialing_leader.load(Ordering::Relaxed)
+    /// Set while the forwarder is trying to connect to the leader: for how long its last connection was silent.
+    pub(crate) fn dialing_leader(&self) -> Option<Duration> {
+        *self.dialing_leader.lock()
     }
 
-    pub(crate) fn set_dialing_leader(&self, is_dialing: bool) {
-        self.is_dialing_leader.store(is_dialing, Ordering::Relaxed);
+    pub(crate) fn set_dialing_leader(&self, silence: Option<Duration>) {
+        *self.dialing_leader.lock() = silence;
     }
 
     pub(crate) fn watch_leadership(&self) -> watch::Receiver<Leadership> {

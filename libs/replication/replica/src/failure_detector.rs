@@ -60,8 +60,8 @@ pub(crate) struct FailureDetector {
     announced: Option<Timestamp>,
     /// When [`Notice::Depose`] was last emitted.
     deposed: Option<Timestamp>,
-    /// Whether the shell is trying to connect to the leader.
-    pub(crate) is_dialing: bool,
+    /// Set while the shell is trying to connect to the leader: for how long writes had stood still before.
+    pub(crate) dialing: Option<Duration>,
     /// Runs while it does, and the leader is heard.
     unreached: StallTimer,
     /// Whether that has lasted for longer than the patience, and for how many leaders in a row before this one.
@@ -126,17 +126,18 @@ impl FailureDetector {
     /// Measures for how long the leader is heard but not reached. Keepalives do not count, since a leader that is
     /// busy accepts no connection either.
     pub(crate) fn tick_reach<M: Machine>(&mut self, core: &Core<M>, heard: LastHeard) {
-        let settings = &core.settings;
+        let (settings, is_dialing) = (&core.settings, self.dialing.is_some());
         let is_heard =
             heard.is_some_and(|heard| heard != Timestamp::ZERO && core.now.since(heard) < settings.failover);
-        self.unreached.tick(core.now, (self.is_dialing && is_heard).then_some(0), settings);
+        self.unreached.tick(core.now, (is_dialing && is_heard).then_some(0), settings);
         // If more leaders were unreachable than a minority has members, the next one will hardly do better.
         let minority = u32::try_from(core.configuration().voters.len() / 2).unwrap_or(u32::MAX);
         let doublings = self.unreachable_before.saturating_sub(minority).min(MAX_DOUBLINGS);
-        let is_overdue = self.unreached.elapsed() >= settings.patience.saturating_mul(1 << doublings);
-        self.is_unreachable = self.is_dialing && (self.is_unreachable || is_overdue);
+        let waited = self.unreached.elapsed() + self.dialing.unwrap_or_default();
+        let is_overdue = waited >= settings.patience.saturating_mul(1 << doublings);
+        self.is_unreachable = is_dialing && (self.is_unreachable || is_overdue);
         // The shell reports a little later that it dials a new leader.
-        if is_heard && !self.is_dialing && core.now.since(self.last_activity) >= settings.patience {
+        if is_heard && !is_dialing && core.now.since(self.last_activity) >= settings.patience {
             self.unreachable_before = 0;
         }
     }

@@ -65,8 +65,9 @@ pub enum Input<P = Mutation, R = Proposal> {
     OnlyCopies(Vec<NodeId>),
     /// Whether the disk of this node is nearly full.
     DiskFull(bool),
-    /// Whether the shell is trying to open its connection for writes to the leader.
-    Dialing(bool),
+    /// Set while the shell is trying to open its connection for writes to the leader: for how long the connection
+    /// before was silent.
+    Dialing(Option<Duration>),
     /// While requests wait for keys from the disk: a number that changes whenever such a read advances.
     Loading(Option<u64>),
     /// A client's write.

@@ -134,7 +134,7 @@ impl<M: Machine> Replica<M> {
                 self.core.witnessed_voters = voters;
             }
             Input::DiskFull(full) => self.core.disk_full = full,
-            Input::Dialing(is_dialing) => self.detector.is_dialing = is_dialing,
+            Input::Dialing(silence) => self.detector.dialing = silence,
             Input::Loading(progress) => self.core.loading = progress,
             Input::Write { token, request, deadline } => self.write(token, request, deadline),
             Input::Lease { token, query, actor, deadline } => {

@@ -196,7 +196,7 @@ impl Owner {
                     let is_full = self.storage.is_nearly_full();
                     self.host.handle(replica::Input::DiskFull(is_full));
                     let is_dialing = self.link.as_ref().is_some_and(ForwardingLink::is_dialing);
-                    self.host.handle(replica::Input::Dialing(is_dialing));
+                    self.host.handle(replica::Input::Dialing(is_dialing.then_some(Duration::ZERO)));
                 }
                 // The tasks that send the events may need this thread.
                 () = tokio::task::yield_now(), if has_backlog || (more && keeps_up) => {}

@@ -365,7 +365,7 @@ pub(crate) fn input(input: &Input) -> String {
         Input::OnlyCopies(_) => "all voters have older copies of their data".to_owned(),
         Input::DiskFull(true) => "the disk is nearly full".to_owned(),
         Input::DiskFull(false) => "the disk has room".to_owned(),
-        Input::Dialing(is_dialing) => format!("dials the leader: {is_dialing}"),
+        Input::Dialing(silence) => format!("dials the leader: {silence:?}"),
         Input::Loading(progress) => format!("loads keys: {progress:?}"),
         Input::Write { token, request: Proposal { request: write, .. }, .. } => {
             let command = match &write.command {

@@ -132,6 +132,8 @@ struct Pending {
     /// How long the last probe took, or else the handshake. Without this allowance, a slow link would be dialed in
     /// time and given up again for ever, so that no write passes and the leader is not replaced either.
     round_trip: Duration,
+    /// For how long the last connection to the current leader was silent, if it was given up for that.
+    silence: Duration,
 }
 
 /// Forwards the requests in the `queues` until the node exits.
@@ -167,6 +169,7 @@ impl Pending {
             heard,
             probed: None,
             round_trip: Duration::ZERO,
+            silence: Duration::ZERO,
         }
     }
 
@@ -181,14 +184,14 @@ impl Pending {
 
     fn set_dialing(&self, is_dialing: bool) {
         if self.are_writes {
-            self.node.topology.set_dialing_leader(is_dialing);
+            self.node.topology.set_dialing_leader(is_dialing.then_some(self.silence));
         }
     }
 
     /// Serves the current leader until there is another.
     async fn serve_leader(&mut self) -> Result<(), ShuttingDown> {
         let leader = self.leadership.borrow_and_update().clone();
-        self.lost = None;
+        (self.lost, self.silence) = (None, Duration::ZERO);
         self.set_dialing(false);
         match leader {
             Leadership::Leading => self.take_over().await,
@@ -212,7 +215,7 @@ impl Pending {
             None => return Ok(false),
             Some(Err(error)) => error,
             Some(Ok((reader, writer, welcome))) => {
-                (self.lost, self.round_trip) = (None, dialed.elapsed());
+                (self.lost, self.round_trip, self.silence) = (None, dialed.elapsed(), Duration::ZERO);
                 self.set_dialing(false);
                 let link = Link::new(leader, welcome.version, reader, writer);
                 let Err(error) = self.serve_connection(link).await else {
@@ -221,7 +224,11 @@ impl Pending {
                 self.lost = Some(match &error {
                     // The leader was reachable, but refused the requests.
                     ConnectionError::Refused(_) => started.max(self.heard),
-                    ConnectionError::Io(error) if error.kind() == io::ErrorKind::TimedOut => self.heard,
+                    ConnectionError::Io(error) if error.kind() == io::ErrorKind::TimedOut => {
+                        // Any silence beyond this was allowed for.
+                        self.silence = LEADER_TIMEOUT;
+                        self.heard
+                    }
                     _ => Instant::now(),
                 });
                 error

@@ -138,9 +138,9 @@ async fn an_idle_forwarder_notices_a_silent_leader_and_reports_that_it_dials() {
 
     let (mut reader, _writer) = welcome(&listener).await;
     let probe: RequestEnvelope = frames::receive(&mut reader).await.expect("a request");
-    assert!(probe.correlation == PROBE_CORRELATION && !node.topology.is_dialing_leader());
+    assert!(probe.correlation == PROBE_CORRELATION && node.topology.dialing_leader().is_none());
     let _unanswered = listener.accept().await.expect("the forwarder connects again");
-    assert!(node.topology.is_dialing_leader());
+    assert_eq!(node.topology.dialing_leader(), Some(LEADER_TIMEOUT));
 }
 
 #[tokio::test]

@@ -266,7 +266,7 @@ impl Owner {
         // The log's queue is normally refilled when records become durable, but a lone barrier causes no such
         // event.
         self.log.push();
-        self.step_replica(Input::Dialing(self.node.topology.is_dialing_leader()));
+        self.step_replica(Input::Dialing(self.node.topology.dialing_leader()));
         self.step_replica(Input::Loading(self.prefetcher.progress()));
         self.step_replica(Input::Tick);
         self.tick_keepalives();

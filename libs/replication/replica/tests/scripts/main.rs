@@ -14,6 +14,7 @@
 //! wait 3000ms without syncs|applies|work at 1 2
 //!                             the same, but all nodes do everything else; also shows who could pass over a nominee
 //! dial 2 fails|succeeds       node 2 is told whether it connects to the leader
+//! dial 2 fails after 1000ms   its connection before was silent for so long
 //! load 1 at 7                 the reads that requests at node 1 wait for have made 7 steps
 //! settle 1 2                  lets these nodes (or all) do everything there is to do, and prints their status
 //! status                      prints the status of all nodes
@@ -189,7 +190,12 @@ fn run_extension(cluster: &mut Cluster, words: &[&str]) -> Vec<String> {
                 &nodes.iter().map(|word| node(word)).collect::<Vec<_>>(),
             );
         }
-        ["dial", id, how] => cluster.input(node(id), Input::Dialing(*how == "fails")),
+        ["dial", id, how] => {
+            cluster.input(node(id), Input::Dialing((*how == "fails").then_some(Duration::ZERO)))
+        }
+        ["dial", id, "fails", "after", silence] => {
+            cluster.input(node(id), Input::Dialing(Some(milliseconds(silence))))
+        }
         ["load", id, "at", steps] => cluster.input(node(id), Input::Loading(Some(number(steps)))),
         ["run", time, nodes @ ..] => {
             return cluster.run(milliseconds(time), &nodes.iter().map(|word| node(word)).collect::<Vec<_>>());
