@@ -2,7 +2,7 @@
 //! refuses puts only if no quorum has space, a full voter lets the others campaign first, and a follower reports
 //! a log that does not sync. Each node is judged by its own inputs and clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorumkv_protocol::client::NodeRole;
@@ -21,8 +21,8 @@ const MAX_STEP: Duration = Duration::from_millis(50);
 pub(super) struct Disks {
     /// Since when its own disk is full.
     full_since: Option<Timestamp>,
-    /// Whether an external election has chosen it. Its campaign follows a round trip later.
-    is_nominated: bool,
+    /// The counters for which an external election has chosen it. A campaign follows a round trip later.
+    nominations: BTreeSet<u64>,
     /// Whether each peer has reported a full disk to the leader of an epoch, and when it last reported. The
     /// time is cleared when a full peer is removed, since the leader may then forget its report.
     peers: BTreeMap<(Epoch, NodeId), (bool, Option<Timestamp>)>,
@@ -51,7 +51,7 @@ impl Disks {
         for input in inputs {
             match input {
                 Input::DiskFull(is_full) => self.full_since = is_full.then_some(now),
-                Input::Elected { .. } => self.is_nominated = true,
+                Input::Elected { counter } => _ = self.nominations.insert(*counter),
                 Input::Persisted(_) => self.synced = now,
                 Input::Message { from, envelope } => {
                     if let PeerMessage::HeartbeatReply(reply) = &envelope.body {
@@ -69,9 +69,8 @@ impl Disks {
         let is_early = self.leader_heard.zip(self.full_since).is_some_and(|(heard, full_since)| {
             full_since < heard && now.since(heard) < Duration::from_secs(1)
         });
-        let abstains = !self.is_nominated && members.voters.len() > 1;
+        let abstains = !self.nominations.contains(&status.promise.counter()) && members.voters.len() > 1;
         assert!(follows || !abstains || !is_early, "{id} campaigns at once with a full disk");
-        self.is_nominated &= follows;
         self.leader_heard = status.leader.filter(|_| follows).map(|_| status.leader_heard);
 
         let (stepped, promise) = std::mem::replace(&mut self.previous, (now, Some(status.promise)));
