@@ -13,6 +13,7 @@ use crate::shared::Done;
 
 /// Returns a queue that passes finished tasks on a little later, so that other events overtake them.
 pub(super) fn delay(done: mpsc::UnboundedSender<Done>) -> mpsc::UnboundedSender<Done> {
+    #[allow(clippy::disallowed_methods, reason = "it takes the place of an unbounded queue")]
     let (sender, mut receiver) = mpsc::unbounded_channel();
     thread::spawn(move || {
         while let Some(first) = receiver.blocking_recv() {

@@ -123,7 +123,7 @@ impl<M: Machine> Replica<M> {
             }
             Input::Trimmed(base) => self.trimmed(base),
             Input::Elected { counter } => {
-                self.nominate(Epoch::new(counter, self.core.me), Election::External)
+                self.nominate(Epoch::new(counter, self.core.me), Election::External);
             }
             Input::StepDown => {
                 self.nomination.cancel();

@@ -191,10 +191,10 @@ fn run_extension(cluster: &mut Cluster, words: &[&str]) -> Vec<String> {
             );
         }
         ["dial", id, how] => {
-            cluster.input(node(id), Input::Dialing((*how == "fails").then_some(Duration::ZERO)))
+            cluster.input(node(id), Input::Dialing((*how == "fails").then_some(Duration::ZERO)));
         }
         ["dial", id, "fails", "after", silence] => {
-            cluster.input(node(id), Input::Dialing(Some(milliseconds(silence))))
+            cluster.input(node(id), Input::Dialing(Some(milliseconds(silence))));
         }
         ["load", id, "at", steps] => cluster.input(node(id), Input::Loading(Some(number(steps)))),
         ["run", time, nodes @ ..] => {
