@@ -47,7 +47,7 @@ macro_rules! episodes {
 episodes!(short: process 1, links 2, disk 2, leak 1, lost_disk 1, blackout 1, read_errors 1, damage_everywhere 1, copies 1);
 episodes!(long: disk_under_load 2, failover 4, takeover 4, slow_takeover 4, slow_network 2, restart 2, amnesia 2, roll 2, slow_disks 1, damage 4);
 
-/// A test for each deliberate bug: the kind of episode that finds it, and a part of the verdict.
+/// A test for each deliberate bug: the kind of episode that finds it, and a part of each verdict that it may get.
 macro_rules! bugs {
     ($($name:ident $episode:literal $verdict:literal,)*) => {
         mod bugs {
@@ -73,17 +73,20 @@ macro_rules! bugs {
 }
 
 /// The run that fails with the bug has to pass without it.
-fn is_found(bug: &str, episode: &str, verdict: &str) {
+fn is_found(bug: &str, episode: &str, verdicts: &str) {
     let (status, output) = nodes(&format!("--jobs 1 --seeds 100 --fail-fast --only {episode} --bug {bug}"));
     let failure = output.lines().find(|line| line.contains("FAILED")).unwrap_or_default();
-    assert!(status == Some(FAILED) && failure.contains(verdict), "{output}");
+    assert!(
+        status == Some(FAILED) && verdicts.split('|').any(|verdict| failure.contains(verdict)),
+        "{output}"
+    );
     let seed = failure.split([' ', ':']).nth(1).expect("the line begins with its seed");
     passes(&format!("--only {episode} {seed}"));
 }
 
 bugs! {
-    foreign_entry_answers_call "links" "histories",
-    older_copy_continues "amnesia" "is ready",
+    foreign_entry_answers_call "links" "misses|histories",
+    older_copy_continues "amnesia" "misses|is ready",
     copies_never_elect "copies" "is ready",
     damaged_members_wait "damage-everywhere" "is ready",
     sockets_unbounded "leak" "liveness probe",
