@@ -32,6 +32,8 @@ pub(crate) enum Episode {
     Takeover,
     /// The same, and the links of that follower are slow
     SlowTakeover,
+    /// The same, and the log of that follower hangs
+    HungTakeover,
     /// All links are slow, and the leader restarts
     SlowNetwork,
     /// A follower restarts
@@ -91,6 +93,7 @@ impl Episode {
             Self::Failover => Some(fail_over(cluster)?),
             Self::Takeover => Some(take_over(cluster, Fault::any)?),
             Self::SlowTakeover => Some(take_over(cluster, Fault::of_slow_links)?),
+            Self::HungTakeover => Some(take_over(cluster, |_| Fault::hung_log())?),
             Self::SlowNetwork => elect_over_slow_links(cluster).map(|()| None)?,
             Self::Restart => Some(restart_follower(cluster)?),
             Self::Leak => leak(cluster).map(|()| None)?,

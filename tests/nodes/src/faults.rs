@@ -64,17 +64,18 @@ impl Fault {
         let slow = LinkFault::Slow(Duration::from_millis(random.u64(20..2000)));
         let fault =
             pick(random, &[LinkFault::Cut, LinkFault::Cut, LinkFault::NoDial, LinkFault::NoDial, slow]);
-        Self::at_links(random, fault)
+        let direction = pick(random, &[Direction::In, Direction::Out, Direction::Both]);
+        Self::Links(pick(random, &[Side::Peers, Side::Peers, Side::ZooKeeper, Side::Both]), direction, fault)
     }
 
     pub(crate) fn of_slow_links(random: &mut Rng) -> Self {
-        let fault = LinkFault::Slow(Duration::from_millis(random.u64(100..2000)));
-        Self::at_links(random, fault)
+        let fault = LinkFault::Slow(Duration::from_millis(random.u64(400..1300)));
+        Self::Links(Side::Peers, pick(random, &[Direction::In, Direction::Both, Direction::Both]), fault)
     }
 
-    fn at_links(random: &mut Rng, fault: LinkFault) -> Self {
-        let direction = pick(random, &[Direction::In, Direction::Out, Direction::Both]);
-        Self::Links(pick(random, &[Side::Peers, Side::Peers, Side::ZooKeeper, Side::Both]), direction, fault)
+    pub(crate) fn hung_log() -> Self {
+        let prefix = PREFIXES[1].to_owned();
+        Self::Disk(DiskFault { prefix, operation: Some(Operation::Sync), effect: Effect::Hang })
     }
 
     pub(crate) fn of_disk(random: &mut Rng) -> Self {

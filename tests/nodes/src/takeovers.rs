@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use fastrand::Rng;
-use quorumkv_kernel::{DiskFault, Effect, LinkFault, Operation};
+use quorumkv_kernel::LinkFault;
 
 use crate::cluster::Cluster;
 use crate::faults::{Direction, Fault, HOLD, Side, pick, victims};
@@ -15,10 +15,8 @@ const MAX_TAKEOVER: Duration = Duration::from_secs(5);
 /// Each bound is shorter than the wait of the next rule that would end the pause. It includes the 400 ms between two
 /// probes.
 pub(crate) fn fail_over(cluster: &mut Cluster<'_>) -> Result<Duration> {
-    let hang =
-        DiskFault { prefix: "data/log".to_owned(), operation: Some(Operation::Sync), effect: Effect::Hang };
     let faults =
-        [(Fault::Kill, 900), (Fault::PowerCut, 1400), (Fault::Pause, 1400), (Fault::Disk(hang), 1400)];
+        [(Fault::Kill, 900), (Fault::PowerCut, 1400), (Fault::Pause, 1400), (Fault::hung_log(), 1400)];
     let ((fault, bound), healthy) = (pick(&mut cluster.random, &faults), followers(cluster));
     let leader = cluster.leader;
     cluster.inject(leader, &fault, &mut Vec::new())?;

@@ -91,7 +91,7 @@ bugs! {
     damaged_members_wait "damage-everywhere" "is ready",
     sockets_unbounded "leak" "liveness probe",
     unreachable_leader_trusted "links" "no write",
-    nominee_awaited "takeover" "no write",
+    nominee_awaited "hung-takeover" "no write",
     slow_nominee_campaigns "slow-takeover" "no write",
     stalled_leader_stays "failover" "still leads",
     dead_leader_keeps_place "failover" "no write",
