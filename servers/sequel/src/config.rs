@@ -74,8 +74,8 @@ pub struct Flags {
     /// 1m]
     #[arg(long, value_name = "TIME")]
     pub compare_every: Option<String>,
-    /// Reject writes that may be non-deterministic, instead of warning about them
-    #[arg(long)]
+    /// Has no effect
+    #[arg(long, hide = true)]
     pub strict: Option<bool>,
     /// Reject a write whose cost, as estimated by PostgreSQL's EXPLAIN, exceeds this [default: no limit]
     #[arg(long, value_name = "N")]
@@ -313,7 +313,6 @@ impl Config {
                 max_connections,
                 admin_host: common.admin_host,
                 admin_port,
-                strict: flags.strict.unwrap_or(false),
                 max_cost: flags.max_cost,
                 turn_limits: (!total.is_zero()).then_some(TurnLimits { total, idle }),
                 compare_every: flags

@@ -115,7 +115,6 @@ impl Dev {
                 max_connections: 100,
                 admin_host: listen.ip(),
                 admin_port: None,
-                strict: false,
                 max_cost: None,
                 turn_limits: Some(TurnLimits::default()),
                 compare_every: COMPARE_EVERY,

@@ -516,10 +516,10 @@ mutants! {
     CommitsBeforeDecision,
     /// The holder's server commits a transaction whose turn another server has aborted.
     AbortIgnored,
-    /// A transaction commits although its client has seen other results.
-    ResultsNotReproduced,
-    /// Sequences that a session has advanced in its turn are not set back.
-    TurnAdvancesSequences,
+    /// A write commits although it was cancelled while it ran.
+    CancelledWriteCommits,
+    /// The numbers that a session has drawn are given again after it has left its turn.
+    DrawnNumbersGivenAgain,
     /// A server that is stuck commits nothing while the log is empty, and so never recovers.
     StuckOnEmptyLog,
     /// A turn is granted while sequences are ahead of their committed values.

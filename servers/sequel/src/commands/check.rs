@@ -1,4 +1,4 @@
-//! `sequeld check`: finds non-deterministic definitions in a PostgreSQL database.
+//! `sequeld check`: checks that a PostgreSQL database can be replicated.
 
 use std::process::ExitCode;
 
@@ -7,10 +7,10 @@ use clap::Parser;
 use super::{CommandError, print_line};
 use crate::config::database_location;
 use crate::server::DatabaseLocation;
-use crate::storage::postgres::hazards::{Report, report};
+use crate::storage::postgres::requirements::{Report, report};
 
-/// Lists the non-deterministic definitions in a PostgreSQL database, with statements that fix them. Run it
-/// before a database joins a log, and after schema changes. Exits with status 1 if it finds any.
+/// Checks that a PostgreSQL database can be replicated, and lists the versions that all servers need. Run it
+/// before a database joins a log. Exits with status 1 if it finds a fault.
 #[derive(Parser, Clone, Debug)]
 #[command(
     name = "sequeld check",
@@ -35,18 +35,14 @@ impl Check {
                 "--database is not a postgres://… address; a SQLite file needs no check".to_owned(),
             ));
         };
-        let Report { hazards, versions } =
+        let Report { faults, versions } =
             report(&address).await.map_err(|error| CommandError::Other(error.to_string()))?;
-        for (heading, lines) in &hazards {
-            print_line(heading);
-            lines.iter().for_each(|line| print_line(format!("  {line}")));
-            print_line("");
-        }
+        faults.iter().for_each(print_line);
         print_line("These must be the same on all servers, or sorting and functions may differ:");
         versions.iter().for_each(|line| print_line(format!("  {line}")));
-        if hazards.is_empty() {
-            print_line("\nNo non-deterministic definitions found.");
+        if faults.is_empty() {
+            print_line("\nThis database can be replicated.");
         }
-        Ok(if hazards.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if faults.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 }

@@ -1,8 +1,9 @@
 //! The inputs and outputs of the core.
 
+use super::changes::Changes;
 use super::outcomes::Record;
 use super::request::Request;
-use super::turn::{Decision, Grant, Holder, TurnScript};
+use super::turn::{Decision, Grant, Holder};
 use super::{Answer, Hold, Outcome, Progress, Step, Ticket, ballot};
 
 /// An event for the core.
@@ -49,10 +50,21 @@ pub enum Input {
     Proposed(Vec<(u64, Record)>),
     /// ZooKeeper refuses a proposal, for this reason.
     ProposalRefused(String),
-    /// The session that holds this turn has rolled back, and hands over its writes.
-    Fill(Ticket, TurnScript),
-    /// A session gives up its turn, granted or not. It may still be writing.
+    /// The session that holds a turn hands over its changes.
+    Fill {
+        /// The turn.
+        ticket: Ticket,
+        /// The changes.
+        changes: Box<Changes>,
+        /// Whether the session waits for [`Output::Commit`]. Otherwise it has rolled back.
+        is_open: bool,
+    },
+    /// That session has committed.
+    Committed(Ticket),
+    /// A client cancels its write, or a session gives up its turn, granted or not. It may still be writing.
     Withdraw(Ticket),
+    /// Whether a server of 0.3.0 is registered.
+    OlderServers(bool),
     /// The turn at this position is decided, by whichever server.
     Decided(u64, Decision),
     /// ZooKeeper refuses to store a decision for the turn at this position.
@@ -101,6 +113,8 @@ pub enum Output {
     Propose(Vec<(u64, Record)>),
     /// Let the session that has ordered this turn write.
     Grant(Ticket, Grant),
+    /// Let that session commit, since its changes are the decision.
+    Commit(Ticket),
     /// Get the decision of the turn at this position, as soon as it exists.
     ReadDecision(u64),
     /// Store a decision unless the turn has one, and report the one that it has then.
@@ -109,7 +123,7 @@ pub enum Output {
         position: u64,
         /// The proposed decision.
         decision: Decision,
-        /// The outcome of a commit, which is stored atomically with it.
+        /// The outcome of a commit, if it has one, which is stored atomically with it.
         record: Option<Record>,
     },
     /// Look up the published state of the server that holds a turn.

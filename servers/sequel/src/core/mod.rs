@@ -1,16 +1,18 @@
 //! The sans-IO core of a server: it appends requests to the log, reads the log in order, and applies each
 //! request to the database exactly once.
 //!
-//! [`Core::handle`] takes an input and the current time, and returns outputs. `sequencer` batches client
-//! requests and appends them as znodes; `reader` delivers the znodes of all servers in order; `applier`
-//! groups them into transactions (`transaction`), and commits those whose outcomes match the recorded ones
-//! (`outcomes`). A transaction that a client holds open reserves a position first (`turn`).
+//! [`Core::handle`] takes an input and the current time, and returns outputs. `sequencer` appends requests as
+//! znodes; `reader` delivers the znodes of all servers in order; `applier` groups them into transactions
+//! (`transaction`). A write reserves a position (`turn`), by itself or with others (`writes`). Its server executes
+//! it there, and the others apply its `changes`. The writes that 0.3.0 has ordered are executed by every server,
+//! and committed if their outcomes match the recorded ones (`outcomes`, `ballot`).
 //!
 //! **A position** is the 64-bit index of a znode in the log, from 0. ZooKeeper's sequence number is its lower
 //! half, which wraps.
 
 mod applier;
 pub mod ballot;
+pub mod changes;
 pub mod errors;
 mod events;
 pub mod locks;
@@ -28,6 +30,7 @@ mod transaction;
 pub mod trim;
 pub mod turn;
 pub mod verdict;
+mod writes;
 
 use std::collections::BTreeMap;
 
@@ -42,7 +45,7 @@ pub use transaction::ANYWHERE;
 use applier::Applier;
 use reader::Reader;
 use replay::Replay;
-use request::Request;
+use request::{Request, Work};
 use sequencer::{AppendResult, Sequencer};
 use turn::OpenTurn;
 
@@ -92,6 +95,11 @@ pub struct Reply {
     pub failed: bool,
     /// The response to each statement, in PostgreSQL's protocol.
     pub frames: Vec<Bytes>,
+}
+
+impl Reply {
+    /// The result of a write that was not executed, because definitions have changed since it was classified.
+    pub const OUTDATED: Self = Self { failed: true, frames: Vec::new() };
 }
 
 /// The maximum time between two calls, in microseconds. A larger step means that the wall clock was set.
@@ -176,10 +184,10 @@ impl Core {
         self.applier.open_turn(self.clock, &self.sequencer)
     }
 
-    /// The position of the last undecided turn that this server has read.
+    /// Whether a server of 0.3.0 is registered.
     #[must_use]
-    pub fn last_turn(&self) -> Option<u64> {
-        self.applier.last_turn()
+    pub const fn has_older_servers(&self) -> bool {
+        self.applier.has_older_servers
     }
 
     /// Whether a request waits for the turn that this server holds.
@@ -227,7 +235,11 @@ impl Core {
             Input::Recorded(position, record) => self.applier.records.found(position, record),
             Input::Proposed(records) => self.applier.records.proposed(records),
             Input::ProposalRefused(reason) => self.applier.proposal_refused(now, &reason, &mut outputs),
-            Input::Fill(ticket, script) => self.applier.fill(now, ticket, script),
+            Input::Fill { ticket, changes, is_open } => self.applier.fill(ticket, *changes, is_open),
+            Input::Committed(ticket) => {
+                self.applier.session_committed(now, ticket, &mut self.sequencer, &mut outputs)
+            }
+            Input::OlderServers(exist) => self.applier.has_older_servers = exist,
             Input::Withdraw(ticket) => self.applier.withdraw(ticket, &mut self.sequencer, &mut outputs),
             Input::Decided(position, decision) => self.applier.decided(position, decision),
             Input::DecisionRefused(position) => self.applier.turns.refused(now, position),
@@ -242,26 +254,38 @@ impl Core {
                     self.reader.forget(released);
                 }
             }
-            Input::Tick => {
-                if self.sequencer.is_connected()
-                    && let Some(turn) = self.open_turn()
-                {
-                    self.sequencer.excuse(now);
-                    // A replay also stops at each past turn, but only to read its decision.
-                    if turn.seconds > 0 {
-                        self.replay.excuse(now);
-                    }
-                }
-                self.sequencer.expire(now, &mut outputs);
-                outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
-            }
+            Input::Tick => self.tick(now, &mut outputs),
         }
         self.advance(now, &mut outputs);
         outputs
     }
 
+    fn tick(&mut self, now: i64, outputs: &mut Vec<Output>) {
+        if self.sequencer.is_connected()
+            && let Some(turn) = self.open_turn()
+        {
+            self.sequencer.excuse(now);
+            self.applier.writes.excuse(now);
+            // A replay also stops at each past turn, but only to read its decision.
+            if turn.seconds > 0 {
+                self.replay.excuse(now);
+            }
+        }
+        self.sequencer.expire(now, outputs);
+        let obstacle = match (self.sequencer.is_connected(), self.applier.is_stuck()) {
+            (false, _) => Some("there is no connection to ZooKeeper"),
+            (true, is_stuck) => is_stuck.then_some("this server is not making progress"),
+        };
+        self.applier.writes.expire(now, obstacle, outputs);
+        outputs.extend(self.reader.suspected_gap(now).map(Output::Explain));
+    }
+
     fn order(&mut self, now: i64, ticket: Ticket, request: Request, outputs: &mut Vec<Output>) {
-        if let Err(reason) = self.sequencer.order(now, ticket, request) {
+        let queued = match request.work {
+            Work::Write { .. } | Work::Notify(_) => self.applier.writes.add(now, ticket, request),
+            _ => self.sequencer.order(now, ticket, request),
+        };
+        if let Err(reason) = queued {
             outputs.push(Output::Answer(ticket, Answer::NotOrdered(reason.to_owned())));
         }
     }
@@ -305,7 +329,6 @@ impl Core {
     /// Starts all work that is ready.
     fn advance(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.applier.wake(now, outputs);
-        self.applier.verify(now, &self.sequencer, outputs);
         loop {
             while self.applier.has_capacity()
                 && let Some(entry) = self.reader.take()
@@ -319,6 +342,14 @@ impl Core {
         self.applier.tend_turns(now, &mut self.sequencer, outputs);
         self.applier.begin(now, &self.sequencer, outputs);
         self.catch_up(now, outputs);
+        let is_for_batch =
+            |output: &mut Output| matches!(output, Output::Answer(ticket, _) if writes::is_batch(*ticket));
+        for output in outputs.extract_if(.., is_for_batch).collect::<Vec<_>>() {
+            if let Output::Answer(ticket, answer) = output {
+                self.applier.batch_answered(ticket, &answer, outputs);
+            }
+        }
+        self.applier.writes.order_turn(now, &mut self.sequencer);
         if self.applier.is_open() {
             outputs.extend(self.reader.next_reads(now).into_iter().map(Output::Read));
             let (position, begins) = (self.applier.position(), !self.applier.is_stuck());

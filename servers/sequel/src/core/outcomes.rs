@@ -1,4 +1,5 @@
-//! Makes every server commit a write with the same outcome: its command tags, or its SQLSTATE.
+//! Makes every server commit a write of 0.3.0, which all of them execute, with the same outcome: its command tags,
+//! or its SQLSTATE.
 //!
 //! The outcomes of a batch are recorded once, beside the log. A server executes a transaction up to its
 //! commit, and commits only if each batch in it has the recorded outcomes. Clients are answered after the
@@ -58,10 +59,13 @@ fn messages(reply: &Reply, wanted: u8) -> impl Iterator<Item = &[u8]> {
 
 /// The outcome of a request that has succeeded.
 pub(super) fn of_success(request: &Request, reply: &Reply) -> String {
+    let tag = |body| std::str::from_utf8(body).unwrap_or_default().trim_end_matches('\0');
+    of_tags(request, messages(reply, b'C').map(tag).collect())
+}
+
+/// The outcome of a request whose statements have these command tags.
+pub(super) fn of_tags(request: &Request, mut tags: Vec<&str>) -> String {
     let statements = request.statements();
-    let mut tags: Vec<&str> = messages(reply, b'C')
-        .map(|body| std::str::from_utf8(body).unwrap_or_default().trim_end_matches('\0'))
-        .collect();
     if tags.iter().any(|tag| query_verb(tag).is_some()) {
         // An empty statement has no tag.
         let texts = statements.iter().map(|statement| Tokens::of(&statement.sql));
@@ -99,7 +103,7 @@ pub(super) fn describe(request: &Request) -> String {
 }
 
 /// Describes SQL text for logs, up to its first literal.
-pub(super) fn describe_statement(sql: &str) -> String {
+fn describe_statement(sql: &str) -> String {
     let is_literal = |&(at, letter): &(usize, char)| {
         letter == '\'' || (letter == '$' && !sql[at + 1..].starts_with(|next: char| next.is_ascii_digit()))
     };

@@ -7,7 +7,6 @@
 use bytes::BytesMut;
 
 use super::Reply;
-use crate::core::request::Request;
 use crate::wire::Frame;
 
 /// The setting that carries the login of a named request.
@@ -16,10 +15,10 @@ pub const LOGIN: &str = "sequel.login";
 const MARK: &[u8] = b"L\xff\xff\xff\xff";
 
 /// The result of a request in its stored form.
-pub(super) fn marked(reply: &Reply, request: &Request) -> Reply {
+#[must_use]
+pub fn marked(reply: &Reply, login: Option<&str>) -> Reply {
     let mut reply = reply.clone();
-    let login = request.settings.iter().find(|(name, _)| name == LOGIN);
-    if let (Some((_, login)), Some(last)) = (login, reply.frames.last_mut()) {
+    if let (Some(login), Some(last)) = (login, reply.frames.last_mut()) {
         *last = [&last[..], MARK, login.as_bytes()].concat().into();
     }
     reply

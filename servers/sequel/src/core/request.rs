@@ -65,7 +65,7 @@ pub enum Work {
     /// A barrier: once it is applied, so is everything before it.
     #[default]
     Nothing,
-    /// These statements, in one transaction.
+    /// Every server executes these statements, in one transaction. Releases up to 0.3.0 order writes like this.
     Statements(Vec<Statement>),
     /// Every server publishes the checksums of its tables at this position.
     Compare,
@@ -73,8 +73,19 @@ pub enum Work {
     Audit,
     /// Reserves its position for a transaction of the client that the text describes. It is alone in its batch.
     Turn(String),
-    /// The writes of such a transaction. They are stored beside the log, and never in a batch.
+    /// The decision of a turn, in the form that 0.3.0 reads. It has a recorded outcome.
     Script(Script),
+    /// The decision of a turn. Its statements fail on a database that lacks the expected rows.
+    Changes(Script),
+    /// Statements that one server executes in its next turn. They are never in the log.
+    Write {
+        /// The statements. With none, only the result of an earlier request of the same name is looked up.
+        statements: Vec<Statement>,
+        /// The edition of the definitions by which they were found to need no session of their own.
+        definitions: u64,
+    },
+    /// Channels and payloads that a server's next turn sends to the other servers. They are never in the log.
+    Notify(Vec<(String, String)>),
 }
 
 /// Why a znode does not decode as a batch.
@@ -103,11 +114,13 @@ impl Request {
         let texts = |pair: &(String, String)| pair.0.len() + pair.1.len() + 8;
         let statements = self.statements().iter().map(Statement::size).sum::<usize>();
         let rest = match &self.work {
-            Work::Script(Script { contexts, inputs, .. }) => {
+            Work::Script(Script { contexts, inputs, .. })
+            | Work::Changes(Script { contexts, inputs, .. }) => {
                 contexts.values().map(Context::size).chain(inputs.values().map(|data| data.len())).sum()
             }
             Work::Turn(client) => client.len(),
-            Work::Nothing | Work::Statements(_) | Work::Compare | Work::Audit => 0,
+            Work::Notify(notifications) => notifications.iter().map(texts).sum(),
+            Work::Nothing | Work::Statements(_) | Work::Write { .. } | Work::Compare | Work::Audit => 0,
         };
         self.settings.iter().map(texts).sum::<usize>() + statements + rest + 32
     }
@@ -116,14 +129,15 @@ impl Request {
     #[must_use]
     pub fn statements(&self) -> &[Statement] {
         match &self.work {
-            Work::Statements(statements) | Work::Script(Script { statements, .. }) => statements,
-            Work::Nothing | Work::Compare | Work::Audit | Work::Turn(_) => &[],
+            Work::Statements(statements) | Work::Write { statements, .. } => statements,
+            Work::Script(script) | Work::Changes(script) => &script.statements,
+            Work::Nothing | Work::Compare | Work::Audit | Work::Turn(_) | Work::Notify(_) => &[],
         }
     }
 
-    /// Whether it is a write of a client, and so has a recorded outcome unless it is an aborted turn.
+    /// Whether it may have a recorded outcome.
     #[must_use]
-    pub const fn is_write(&self) -> bool {
+    pub const fn may_be_recorded(&self) -> bool {
         matches!(self.work, Work::Statements(_) | Work::Turn(_) | Work::Script(_))
     }
 
@@ -137,10 +151,16 @@ impl Request {
         }
     }
 
+    /// The value of one of its settings.
+    #[must_use]
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.settings.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
     /// Whether it has [`SQLITE_CHECKS`].
     #[must_use]
     pub fn has_sqlite_checks(&self) -> bool {
-        self.settings.iter().any(|(name, _)| name == SQLITE_CHECKS)
+        self.setting(SQLITE_CHECKS).is_some()
     }
 
     /// Whether it changes nothing.
@@ -160,7 +180,9 @@ impl Request {
     #[must_use]
     pub fn needs_own_transaction(&self) -> bool {
         match &self.work {
-            Work::Nothing => false,
+            Work::Nothing | Work::Write { .. } | Work::Notify(_) => false,
+            // Definitions and notifications have contexts.
+            Work::Changes(script) => !script.contexts.is_empty(),
             Work::Compare | Work::Audit | Work::Turn(_) | Work::Script(_) => true,
             Work::Statements(statements) => statements.iter().any(|statement| {
                 begins_with(&statement.sql, NEED_OWN_TRANSACTION) || statement.sql.contains("pg_notify")
@@ -185,10 +207,10 @@ impl Statement {
 }
 
 impl Batch {
-    /// Whether it has a write of a client, and so a recorded outcome.
+    /// Whether it has a write or a turn.
     #[must_use]
     pub fn has_writes(&self) -> bool {
-        self.requests.iter().any(|request| request.is_write())
+        self.requests.iter().any(|request| request.may_be_recorded())
     }
 
     /// The description of its client, if it is a turn.

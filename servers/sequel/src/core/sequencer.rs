@@ -16,14 +16,14 @@ use crate::core::request::{Batch, MAX_BATCH, MAX_REQUESTS, Request, Work};
 const MAX_SENT: usize = 64;
 
 /// The maximum number of unbatched requests. Further ones are rejected.
-const MAX_WAITING: usize = 16_384;
+pub(super) const MAX_WAITING: usize = 16_384;
 
 /// How long a request may wait for its result, in microseconds. Then its client is told that the outcome is
 /// unknown.
-const RESULT_TIMEOUT: i64 = 30_000_000;
+pub(super) const RESULT_TIMEOUT: i64 = 30_000_000;
 
 /// How long a request may wait for its batch, in microseconds. Then it is refused.
-const QUEUE_TIMEOUT: i64 = 5_000_000;
+pub(super) const QUEUE_TIMEOUT: i64 = 5_000_000;
 
 #[derive(Debug)]
 pub(super) struct Sequencer {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::changes::Changes;
 use super::{Progress, Reply};
 use crate::core::request::Request;
 
@@ -38,14 +39,18 @@ pub enum Step {
     Begin {
         /// Whether the commit has to be synced before it is reported.
         durable: bool,
-        /// Whether sequences may have advanced without a commit, and have to be restored first. That also evicts a
-        /// session that is still in its turn.
+        /// Whether sequences may have advanced without a commit, and have to be restored first.
         restore: bool,
+        /// The expected position of the database, if a session may still be in its turn. That session is evicted
+        /// first, and may turn out to have committed.
+        evicts: Option<u64>,
+        /// Whether it executes writes, whose changes are collected.
+        executes: bool,
         /// Whether a failed request can be rolled back on its own. Savepoints have a cost.
         savepoints: bool,
     },
-    /// Restore these sequences, by their OIDs. A session has advanced them in its turn.
-    SetBack(Vec<u32>),
+    /// Count the numbers that a session has drawn without a commit among the changes.
+    KeepDraws,
     /// Look up the result of a request that a client has named.
     Recall {
         /// The name.
@@ -64,6 +69,13 @@ pub enum Step {
     },
     /// Roll back the failed request, and continue.
     Undo,
+    /// Collect what the transaction has changed.
+    Collect {
+        /// Results of requests that clients have named, which the other servers store too.
+        named: Vec<Named>,
+        /// Whether a server of 0.3.0 has to apply the changes.
+        for_older_servers: bool,
+    },
     /// Store the position and the values of all sequences. This fails if the database is not at the expected
     /// position, or if a deferred constraint is violated: the outcomes are final after this step.
     Finish {
@@ -85,7 +97,7 @@ pub enum Step {
 pub struct Outcome {
     /// The number of completed steps.
     pub steps: usize,
-    /// The results of steps that have one, which are `Recall` and `Execute`, in their order.
+    /// The results of steps that have one, which are `Recall`, `Execute` and `Collect`, in their order.
     pub results: Vec<Done>,
     /// Why the remaining steps did not complete.
     pub failure: Option<Failure>,
@@ -99,6 +111,8 @@ pub enum Done {
     Executed(Reply),
     /// The stored result of a named request, if any.
     Recalled(Option<Reply>),
+    /// The changes of the transaction.
+    Collected(Box<Changes>),
 }
 
 /// Why a step failed.

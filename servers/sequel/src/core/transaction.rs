@@ -7,11 +7,12 @@ use std::sync::Arc;
 use quorumkv_mutants::mutant;
 
 use super::ballot::BallotSubject;
+use super::changes::Changes;
 use super::outcomes::{self, Executed, REPEATED};
-use super::ownership::marked;
+use super::ownership::{LOGIN, marked};
 use super::reader::Entry;
 use super::{DEDUPLICATION_WINDOW, Done, Moment, Named, Progress, Reply, Step};
-use crate::core::request::Request;
+use crate::core::request::{Request, Work};
 
 /// A position that is not checked. Only a deliberate bug uses it.
 pub const ANYWHERE: u64 = u64::MAX;
@@ -28,12 +29,11 @@ pub(super) struct Transaction {
     pub(super) savepoints: bool,
     /// Its start time.
     pub(super) since: i64,
-    /// Whether it executes the script of a turn that was undecided when it began.
-    pub(super) is_rehearsal: bool,
+    /// Set if this server's writes are executed in it, and then their changes.
+    pub(super) own_turn: Option<OwnTurn>,
+    pub(super) changes: Option<Changes>,
     /// Whether it passes an aborted turn.
     pub(super) is_aborted_turn: bool,
-    /// The sequences that it sets back first.
-    pub(super) set_back: Vec<u32>,
     jobs: Vec<Job>,
     /// The jobs before this one have their results.
     done: usize,
@@ -49,6 +49,13 @@ pub(super) struct Transaction {
     /// Whether the commit was submitted.
     finishing: bool,
     named: Vec<Named>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OwnTurn {
+    /// Whether it ends the turn of a session, whose numbers are not given again.
+    pub(super) keeps_draws: bool,
+    pub(super) for_older_servers: bool,
 }
 
 #[derive(Debug)]
@@ -77,6 +84,11 @@ impl Transaction {
         self.jobs.first().map(position) != self.jobs.last().map(position)
     }
 
+    /// The position of its first request.
+    pub(super) fn first_position(&self) -> Option<u64> {
+        self.jobs.first().map(|job| job.moment.position)
+    }
+
     /// Whether it has requests from before this position.
     pub(super) fn has_batch_before(&self, position: u64) -> bool {
         self.jobs.first().is_some_and(|job| job.moment.position < position)
@@ -85,7 +97,7 @@ impl Transaction {
     /// Adds a request. `wanted` says whether a client of this server waits for it.
     pub(super) fn add(&mut self, request: &Arc<Request>, moment: Moment, wanted: bool) {
         // A client may retry a named request on any server.
-        let wanted = wanted || mutant!(NamedResultsOnOneServer => false, else request.name.is_some());
+        let wanted = wanted || request.name.is_some();
         self.jobs.push(Job { request: Arc::clone(request), moment, wanted, reply: None, outcome: None });
     }
 
@@ -95,15 +107,15 @@ impl Transaction {
         let mut steps = Vec::with_capacity(self.jobs.len() - self.done + 3);
         (self.prepared, self.executing) = (false, 0..0);
         if !std::mem::replace(&mut self.begun, true) {
-            let sets_back = mutant!(SequencesNotRestored => false, else restore);
+            let keeps_draws = self.own_turn.is_some_and(|own| own.keeps_draws);
             steps.push(Step::Begin {
                 durable: self.durable,
-                restore: sets_back,
+                restore: mutant!(SequencesNotRestored => false, else restore && !keeps_draws),
+                evicts: restore.then_some(mutant!(PositionNotCompared => ANYWHERE, else stored)),
+                executes: self.own_turn.is_some(),
                 savepoints: self.savepoints,
             });
-            if !self.set_back.is_empty() {
-                steps.push(Step::SetBack(std::mem::take(&mut self.set_back)));
-            }
+            steps.extend(keeps_draws.then_some(Step::KeepDraws));
             for (index, job) in self.jobs.iter().enumerate() {
                 if let Some(name) = &job.request.name {
                     let since = job.moment.position.saturating_sub(DEDUPLICATION_WINDOW);
@@ -153,16 +165,20 @@ impl Transaction {
 
     fn finish(&mut self, stored: u64, steps: &mut Vec<Step>) {
         self.prepared = true;
+        if let Some(OwnTurn { for_older_servers, .. }) = self.own_turn {
+            let named = mutant!(NamedResultsOnOneServer => Vec::new(), else self.named.clone());
+            steps.push(Step::Collect { named, for_older_servers });
+        }
         mutant!(PositionOutsideTransaction => {
             steps.push(Step::Commit);
-            steps.push(Step::Begin { durable: false, restore: false, savepoints: false });
+            steps.push(Step::Begin { durable: false, restore: false, evicts: None, executes: false, savepoints: false });
         });
         steps.push(Step::Finish {
             previous: mutant!(PositionNotCompared => ANYWHERE, else stored),
             progress: self.end.clone(),
             named: self.named.clone(),
         });
-        if !self.jobs.iter().any(|job| job.request.is_write()) {
+        if self.own_turn.is_none() && !self.jobs.iter().any(|job| job.request.may_be_recorded()) {
             steps.extend(self.commit());
         }
     }
@@ -180,7 +196,7 @@ impl Transaction {
 
     /// The batches that have writes, with their outcomes.
     pub(super) fn executed(&self) -> Vec<Executed<'_>> {
-        let mut jobs = self.jobs.iter().filter(|job| job.request.is_write()).peekable();
+        let mut jobs = self.jobs.iter().filter(|job| job.request.may_be_recorded()).peekable();
         let batches = self.entries.iter().filter_map(|(Entry { position, batch }, _)| {
             let own = std::iter::from_fn(|| jobs.next_if(|job| job.moment.position == *position));
             let writes: Vec<_> =
@@ -194,6 +210,17 @@ impl Transaction {
     /// Whether the step that follows the completed ones executes a request.
     pub(super) fn was_executing(&self, steps: usize) -> bool {
         self.executing.contains(&steps)
+    }
+
+    /// Whether that step collects the changes.
+    pub(super) const fn was_collecting(&self, steps: usize) -> bool {
+        self.prepared && self.own_turn.is_some() && steps == self.executing.end
+    }
+
+    /// Whether its first pending request has the changes of a turn.
+    pub(super) fn was_applying(&self) -> bool {
+        let pending = self.jobs.iter().skip(self.done).find(|job| job.reply.is_none());
+        pending.is_some_and(|job| matches!(job.request.work, Work::Changes(_)))
     }
 
     /// Whether the commit was submitted, so that nothing remains once it completes.
@@ -210,6 +237,7 @@ impl Transaction {
                 }
             }
             Done::Executed(reply) => self.complete(reply, outcomes::of_success),
+            Done::Collected(changes) => self.changes = Some(*changes),
         }
     }
 
@@ -219,14 +247,16 @@ impl Transaction {
             self.done += 1;
         }
         let Some(job) = self.jobs.get_mut(self.done) else { return };
-        if let Some(name) = &job.request.name {
+        // The name belongs to the attempt that executes the write.
+        let is_lookup = matches!(&job.request.work, Work::Write { statements, .. } if statements.is_empty());
+        if let Some(name) = job.request.name.as_ref().filter(|_| !is_lookup && reply != Reply::OUTDATED) {
             self.named.push(Named {
                 name: name.clone(),
                 position: job.moment.position,
-                reply: marked(&reply, &job.request),
+                reply: marked(&reply, job.request.setting(LOGIN)),
             });
         }
-        job.outcome = Some(outcome(&job.request, &reply));
+        job.outcome = job.request.may_be_recorded().then(|| outcome(&job.request, &reply));
         job.reply = Some(reply);
         self.done += 1;
     }
@@ -249,11 +279,6 @@ impl Transaction {
     pub(super) fn fail(&mut self, code: &str, reply: Reply) {
         self.complete(reply, |_, reply| outcomes::of_failure(code, reply));
         self.failed = true;
-    }
-
-    /// The result of its first request, if that was executed.
-    pub(super) fn first_reply(&self) -> Option<&Reply> {
-        self.jobs.first()?.reply.as_ref()
     }
 
     /// The results, in the order of the requests.

@@ -1,48 +1,48 @@
-//! Transactions that clients hold open between messages.
+//! Turns: one server executes a write, and the others apply its changes.
 //!
-//! At its first write, such a transaction reserves a position in the log: its *turn*. No server passes that
-//! position until the turn is decided, so the transaction cannot conflict with any other.
+//! A *turn* reserves a position in the log. No server passes that position until the turn is decided, so its
+//! transaction cannot conflict with any other.
 //!
-//! 1. The request [`Work::Turn`](super::request::Work::Turn) is ordered like a write.
-//! 2. When the server that sent it has applied everything before it, it [grants](Grant) the turn. The client's
-//!    session executes the statements in a local transaction, and records the writes as a [`Script`].
-//! 3. At `COMMIT`, the session rolls back, and *fills* the turn with a [`TurnScript`]. Its server executes the
-//!    script, and proposes to commit only if that reproduces the results which the client has seen.
+//! 1. The request [`Work::Turn`](super::request::Work::Turn) is ordered, for a client's session or for all writes
+//!    that wait at a server.
+//! 2. When that server has applied everything before it, it [grants](Grant) the turn to the session, or executes the
+//!    writes itself.
+//! 3. The transaction stays open while its [changes](super::changes) are proposed.
 //! 4. The [`Decision`] is a write-once znode. Any server may propose to abort, and does so when the holder's
 //!    server is gone. The first proposal wins.
-//! 5. Every server executes a committed script as the request at that position.
-//!
-//! So only appliers ever commit, and exactly-once execution needs no further rule.
+//! 5. The holder commits, together with its position. Every other server, and every replay, applies the changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::outcomes::frames;
+use super::Progress;
 use super::request::Request;
 use crate::sql::Statement;
 
-/// The maximum size of a script. ZooKeeper holds it in memory.
-pub const MAX_SCRIPT: usize = 64 << 20;
+/// The description of a turn in which a server executes the writes that wait for it.
+pub const BATCH: &str = "the writes in autocommit (one message)";
 
-/// The writes of a transaction, and what else is needed to reproduce them. This is a stored format.
+/// The end of the description of a turn for `SKIP LOCKED`. A worker that holds its job locked does not delay it unduly.
+pub const SKIPS: &str = " (skips locked rows)";
+
+/// Statements, and what else is needed to execute them. This is a stored format.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct Script {
-    /// When the transaction began, in microseconds since 1970: its `now()`.
+    /// When the transaction began, in microseconds since 1970.
     pub time: i64,
-    /// The writes, in their order.
+    /// The statements, in their order.
     pub statements: Vec<Statement>,
     /// The contexts, by the index of the statement that they precede. One after the last statement applies to
     /// deferred triggers.
     pub contexts: BTreeMap<usize, Context>,
-    /// The data of each `COPY … FROM STDIN`, by the index of its statement.
+    /// The rows for a statement, by its index.
     pub inputs: BTreeMap<usize, Bytes>,
 }
 
-/// The session state that the statements between two writes may have changed.
+/// The state of a session.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Context {
     /// The seed of the random values that follow.
@@ -60,24 +60,17 @@ impl Context {
 }
 
 /// The permission for a session to write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Grant {
     /// The logical time that the database stores before the turn. The session checks it before it writes, which
     /// fences off a session whose turn has ended or whose snapshot is older.
     pub fence: i64,
-    /// The seed from which the session derives those of its writes.
-    pub seed: u64,
-}
-
-/// What a session hands over once it has rolled back its local transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TurnScript {
-    /// The request with the script.
-    pub request: Request,
-    /// For each statement, the result that the client has seen, if any.
-    pub results: Vec<Option<Digest>>,
-    /// The local OIDs of the sequences that the session may have advanced.
-    pub sequences: Vec<u32>,
+    /// The position that the database stores before the turn.
+    pub previous: u64,
+    /// What the session has to store with its commit.
+    pub progress: Progress,
+    /// Whether a server of 0.3.0 has to apply its changes.
+    pub for_older_servers: bool,
 }
 
 /// How a turn ends.
@@ -102,35 +95,11 @@ pub struct OpenTurn {
     pub seconds: u64,
 }
 
-/// What a turn was taken for. It travels in the description of the client, which is stored in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TurnPurpose {
-    /// A transaction that ends without another message of its client.
-    OneMessage,
-    /// The row locks of an open transaction, such as a worker's.
-    RowLocks,
-    /// Anything else.
-    Other,
-}
-
-impl TurnPurpose {
-    /// The end of the description.
-    #[must_use]
-    pub const fn suffix(self) -> &'static str {
-        match self {
-            Self::OneMessage => " (one message)",
-            Self::RowLocks => " (locks rows)",
-            Self::Other => "",
-        }
-    }
-}
-
 impl OpenTurn {
-    /// What it was taken for.
+    /// Whether its server executes the writes in autocommit, and not those of one session.
     #[must_use]
-    pub fn purpose(&self) -> TurnPurpose {
-        let mut marked = [TurnPurpose::OneMessage, TurnPurpose::RowLocks].into_iter();
-        marked.find(|purpose| self.client.ends_with(purpose.suffix())).unwrap_or(TurnPurpose::Other)
+    pub fn is_batch(&self) -> bool {
+        self.client == BATCH
     }
 }
 
@@ -143,36 +112,4 @@ pub enum Holder {
     Behind,
     /// It has, and enforces the time limits of its client.
     Active,
-}
-
-/// A hash of a statement's result. The order of rows does not count.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Digest {
-    tag: u64,
-    /// `None` if rows are not compared.
-    rows: Option<u64>,
-}
-
-impl Digest {
-    /// The digest of an empty result.
-    #[must_use]
-    pub fn new(has_rows: bool) -> Self {
-        Self { tag: 0, rows: has_rows.then_some(0) }
-    }
-
-    /// Adds a message of the result.
-    pub fn add(&mut self, tag: u8, body: &[u8]) {
-        match (tag, &mut self.rows) {
-            (b'C', _) => self.tag = xxh3_64(body),
-            (b'D', Some(rows)) => *rows = rows.wrapping_add(xxh3_64(body)),
-            _ => {}
-        }
-    }
-
-    /// Whether these messages are the same result.
-    pub(super) fn matches(self, result: &[u8]) -> bool {
-        let mut other = Self::new(self.rows.is_some());
-        frames(result).for_each(|(tag, body)| other.add(tag, body));
-        self == other
-    }
 }

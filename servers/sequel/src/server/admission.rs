@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::log::{SESSION_TIMEOUT, number, request_path, skipped_path};
-use super::servers::{FEATURE_LEVEL, list};
+use super::servers::{OLDEST_LEVEL, list};
 use crate::core::Progress;
 use crate::core::request::Batch;
 use crate::storage::{DatabaseError, Identity};
@@ -76,7 +76,7 @@ pub(super) async fn refuse_unsupported_servers(
         let mut servers =
             list(session, root).await.map_err(|error| DatabaseError::Unavailable(error.to_string()))?;
         // The znodes with this server's name are those of its previous process.
-        servers.retain(|other, (about, runs)| other != name && *runs && about.feature_level < FEATURE_LEVEL);
+        servers.retain(|other, (about, runs)| other != name && *runs && about.feature_level < OLDEST_LEVEL);
         let Some(other) = servers.keys().next() else { return Ok(()) };
         if Instant::now() >= deadline {
             return refused(format!(

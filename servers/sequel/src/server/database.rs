@@ -13,7 +13,7 @@ use super::ballots::consult;
 use super::checksums::Checksummer;
 use super::log::hold;
 use super::owner::Run;
-use super::servers::{differing_installations, list};
+use super::servers::{differing_installations, has_older_servers, list};
 use super::{AuditResult, Event, Status};
 use crate::core::ballot::{Absentees, BallotSubject};
 use crate::core::request::Work;
@@ -203,6 +203,12 @@ impl<D: Database> DatabaseTask<D> {
         }
         let mut others = list(&session, &self.context.root).await.map_err(unavailable)?;
         let own = others.remove(&self.context.name);
+        // The owner may have stopped.
+        let _ = self
+            .context
+            .events
+            .send(Event::Input(Input::OlderServers(has_older_servers(others.values()))))
+            .await;
         let installations = others.iter().map(|(name, (about, _))| (name, &about.installation));
         for line in
             differing_installations(installations.chain([(&self.context.name, &identity.installation)]))

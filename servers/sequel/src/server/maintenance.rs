@@ -5,11 +5,11 @@ use std::time::Duration;
 use quorumkv_zookeeper::{OperationError, Session};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tracing::debug;
+use tracing::{debug, info};
 
 use super::admission::{trimmed, trimmed_with_version};
 use super::log::{hold, number, request_path};
-use super::servers::{FEATURE_LEVEL, ServerInfo, list};
+use super::servers::{FEATURE_LEVEL, ServerInfo, has_older_servers, list};
 use super::{Event, Orderer, Status, ballots, decisions, records};
 use crate::core::Input;
 use crate::core::trim::deletable;
@@ -85,6 +85,10 @@ impl Maintenance {
                 }
                 // The owner may have stopped.
                 let _ = events.send(Event::Input(Input::Hold(hold(&session, &root).await?))).await;
+                if now.has_older_servers && !has_older_servers(list(&session, &root).await?.values()) {
+                    info!("no server of 0.3.0 is left");
+                    let _ = events.send(Event::Input(Input::OlderServers(false))).await;
+                }
                 if now.serving {
                     trim(&session, &root, &now).await?;
                     // Another server may have deleted the requests, and stopped before their outcomes.

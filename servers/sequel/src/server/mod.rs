@@ -38,12 +38,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::request::Request;
-use crate::core::turn::{Grant, OpenTurn, TurnScript};
-use crate::core::{Answer, Hold, Input};
+use crate::core::turn::{Grant, OpenTurn};
+use crate::core::{Answer, Hold, Input, Ticket};
 use crate::server::front::{Backend, Front, Readers, TurnLimits};
 use crate::storage::Installation;
 use crate::storage::postgres::{
-    self, Address, Budget, CatalogCache, LockMonitor, Postmaster, Redefinitions, hazards,
+    self, Address, Budget, CatalogCache, LockMonitor, Overhearer, Postmaster, Redefinitions,
 };
 use crate::storage::sqlite::{self, Sessions};
 
@@ -96,8 +96,6 @@ pub struct Config {
     pub admin_port: Option<u16>,
     /// The minimum interval between comparisons of the databases; zero disables them.
     pub compare_every: Duration,
-    /// Whether warnings about writes become errors.
-    pub strict: bool,
     /// The maximum estimated cost of a write.
     pub max_cost: Option<u64>,
     /// The time limits of transactions that write while they are held open; `None` refuses such writes.
@@ -153,8 +151,8 @@ pub struct Status {
     pub diverged: Option<u64>,
     /// The turn that it holds or waits for.
     pub turn: Option<OpenTurn>,
-    /// The position of the last undecided turn that it has read.
-    pub last_turn: Option<u64>,
+    /// Whether a server of 0.3.0 is registered.
+    pub has_older_servers: bool,
     /// Whether a request waits for the turn that it holds.
     pub is_turn_contended: bool,
 }
@@ -171,13 +169,15 @@ enum Event {
     Input(Input),
     /// The log is connected, and executes the commands of this queue until the connection is lost.
     LogConnected(mpsc::Sender<log::Command>),
-    Order(Request, oneshot::Sender<Answer>),
-    /// A session orders a turn. It withdraws it by dropping the sender of `script`.
+    Order(Ticket, Request, oneshot::Sender<Answer>),
+    /// A session orders a turn. It reports its commit to `ended`, or gives the turn up by dropping the sender.
     Turn {
+        ticket: Ticket,
         request: Request,
         reply: oneshot::Sender<Answer>,
         grant: oneshot::Sender<Grant>,
-        script: oneshot::Receiver<TurnScript>,
+        commit: oneshot::Sender<()>,
+        ended: oneshot::Receiver<()>,
     },
     Stop(String),
 }
@@ -219,6 +219,7 @@ impl Server {
             status,
             session: session.clone(),
             root: config.zookeeper.root().into(),
+            tickets: Arc::default(),
         };
         let sessions = quorumkv_zookeeper::Config {
             connect: config.zookeeper.clone(),
@@ -368,7 +369,7 @@ fn serve(
 ) -> Drain {
     let drain = Drain::default();
     let (mut budget, mut catalog, mut locks) = (None, None, None);
-    if let (DatabaseLocation::Postgres(address), Some(postmaster)) = (config.database.clone(), &postmaster) {
+    if let Some(postmaster) = &postmaster {
         budget = config.max_cost.map(|most| Budget::new(postmaster.clone(), most));
         catalog = Some(CatalogCache::new(postmaster.clone(), redefinitions));
         let service = Arc::new(Locks::new(orderer.clone()));
@@ -376,12 +377,6 @@ fn serve(
         locks = Some((Arc::clone(&service), monitor));
         tasks.spawn(async move {
             tokio::join!(service.run(), monitoring);
-            None
-        });
-        let mut status = orderer.status.clone();
-        tasks.spawn(async move {
-            status.wait_for(|status| status.caught_up).await.ok()?;
-            hazards::log_findings(&address).await;
             None
         });
     }
@@ -397,11 +392,11 @@ fn serve(
             }
         },
         backend,
+        overhearer: postmaster.clone().map(Overhearer::new),
         postmaster,
         orderer: orderer.clone(),
         security: config.security.clone(),
         readers: config.readers,
-        strict: config.strict,
         turn_limits: config.turn_limits,
         budget,
         catalog,

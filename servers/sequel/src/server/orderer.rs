@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorumkv_zookeeper::Session;
@@ -10,9 +11,10 @@ use tokio::time::timeout;
 
 use super::servers::{self, ServerInfo};
 use super::{Event, Status, admission, roles};
+use crate::core::changes::Changes;
 use crate::core::request::{Request, Work};
-use crate::core::turn::{Grant, OpenTurn, TurnScript};
-use crate::core::{Answer, Reply};
+use crate::core::turn::{Grant, OpenTurn};
+use crate::core::{Answer, Input, Reply, Ticket};
 use crate::wire::Message;
 
 /// How long a client waits for a faulty server before it is told to try another.
@@ -26,16 +28,53 @@ pub struct Orderer {
     pub(super) session: watch::Receiver<Option<Session>>,
     /// The znode of the log.
     pub(super) root: Arc<str>,
+    /// The last ticket.
+    pub(super) tickets: Arc<AtomicU64>,
 }
 
-/// A granted turn. Dropping it aborts the turn.
+/// A request that waits for its answer.
 #[derive(Debug)]
-pub(super) struct Turn {
-    script: oneshot::Sender<TurnScript>,
+pub(super) struct Pending<'a> {
+    orderer: &'a Orderer,
+    ticket: Ticket,
     answer: oneshot::Receiver<Answer>,
 }
 
+impl Pending<'_> {
+    /// Waits for the answer. This is cancel-safe.
+    pub(super) async fn answer(&mut self) -> Answer {
+        self.orderer.explained((&mut self.answer).await.unwrap_or_else(|_| stopping()))
+    }
+
+    /// Cancels a write, unless it is being committed.
+    pub(super) async fn withdraw(&self) {
+        // If the owner has stopped, the answer says so.
+        let _ = self.orderer.events.send(Event::Input(Input::Withdraw(self.ticket))).await;
+    }
+}
+
+/// A granted turn. Dropping it gives the turn up.
+#[derive(Debug)]
+pub(super) struct Turn {
+    ticket: Ticket,
+    /// The permission to commit, and the report that the session has.
+    may_commit: oneshot::Receiver<()>,
+    committed: oneshot::Sender<()>,
+    answer: oneshot::Receiver<Answer>,
+    is_answered: bool,
+}
+
 impl Turn {
+    /// Reports whether the session has committed, and waits until the database has the changes either way.
+    pub(super) async fn end(self, has_committed: bool) {
+        // If the owner has stopped, the changes are still in the log.
+        let committed = self.committed;
+        let _ = has_committed.then(move || committed.send(()));
+        if !self.is_answered {
+            let _ = self.answer.await;
+        }
+    }
+
     /// Returns when the server has ended the turn without its session. This is cancel-safe.
     pub(super) async fn revoked(&mut self) -> Answer {
         (&mut self.answer).await.unwrap_or_else(|_| stopping())
@@ -70,43 +109,51 @@ impl Orderer {
 
     /// Replicates a request, and returns its local result.
     pub async fn order(&self, request: Request) -> Answer {
-        if let Err(refusal) = self.check_roles(&request).await {
-            return refusal;
-        }
-        let (reply, answer) = oneshot::channel();
-        if self.events.send(Event::Order(request, reply)).await.is_err() {
-            return stopping();
-        }
-        self.answer(answer).await
+        self.submit(request).await.answer().await
+    }
+
+    pub(super) async fn submit(&self, request: Request) -> Pending<'_> {
+        let (ticket, (reply, answer)) = (self.next_ticket(), oneshot::channel());
+        // If the owner has stopped, the answer says so.
+        let _ = self.events.send(Event::Order(ticket, request, reply)).await;
+        Pending { orderer: self, ticket, answer }
+    }
+
+    fn next_ticket(&self) -> Ticket {
+        self.tickets.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Orders a turn for the client with this description, and waits until it is granted.
     pub(super) async fn take_turn(&self, client: String) -> Result<(Grant, Turn), Answer> {
-        let request = Request { work: Work::Turn(client), ..Request::default() };
+        let (ticket, request) =
+            (self.next_ticket(), Request { work: Work::Turn(client), ..Request::default() });
         let ((reply, answer), (grant, granted)) = (oneshot::channel(), oneshot::channel());
-        let (script, filled) = oneshot::channel();
-        self.events
-            .send(Event::Turn { request, reply, grant, script: filled })
-            .await
-            .map_err(|_| stopping())?;
+        let ((commit, may_commit), (committed, ended)) = (oneshot::channel(), oneshot::channel());
+        let event = Event::Turn { ticket, request, reply, grant, commit, ended };
+        self.events.send(event).await.map_err(|_| stopping())?;
         match granted.await {
-            Ok(grant) => Ok((grant, Turn { script, answer })),
-            Err(_) => Err(self.answer(answer).await),
+            Ok(grant) => Ok((grant, Turn { ticket, may_commit, committed, answer, is_answered: false })),
+            Err(_) => Err(self.explained(answer.await.unwrap_or_else(|_| stopping()))),
         }
     }
 
-    /// Replicates the writes of a turn, and returns their local result.
-    pub(super) async fn fill(&self, turn: Turn, script: TurnScript) -> Answer {
-        if let Err(refusal) = self.check_roles(&script.request).await {
-            return refusal;
+    /// Proposes the changes of a turn, and waits until they are its decision. `is_open` says whether the session will
+    /// commit them. Otherwise this also waits until the applier has.
+    pub(super) async fn fill(&self, turn: &mut Turn, changes: Changes, is_open: bool) -> Result<(), Answer> {
+        self.check_roles(&changes.request).await?;
+        let input = Input::Fill { ticket: turn.ticket, changes: Box::new(changes), is_open };
+        self.events.send(Event::Input(input)).await.map_err(|_| stopping())?;
+        if (&mut turn.may_commit).await.is_ok() {
+            return Ok(());
         }
-        // If the owner has stopped, the answer says so.
-        let _ = turn.script.send(script);
-        self.answer(turn.answer).await
+        turn.is_answered = true;
+        match turn.revoked().await {
+            Answer::Reply(_) | Answer::ResultLost => Ok(()),
+            answer => Err(self.explained(answer)),
+        }
     }
 
-    async fn answer(&self, answer: oneshot::Receiver<Answer>) -> Answer {
-        let mut answer = answer.await.unwrap_or_else(|_| stopping());
+    fn explained(&self, mut answer: Answer) -> Answer {
         if let Answer::Unknown(reason) | Answer::NotOrdered(reason) = &mut answer
             && let Some(trouble) = &self.status.borrow().trouble
         {
@@ -144,9 +191,9 @@ impl Orderer {
         self.status.borrow().turn.clone()
     }
 
-    /// The position of the last turn for which a new write is known to have to wait.
-    pub(super) fn last_turn(&self) -> Option<u64> {
-        self.status.borrow().last_turn
+    /// Whether a server of 0.3.0 is registered.
+    pub(super) fn has_older_servers(&self) -> bool {
+        self.status.borrow().has_older_servers
     }
 
     /// Whether this server serves clients and has a ZooKeeper session.

@@ -41,9 +41,10 @@ pub(super) struct Owner {
     clients: HashMap<Ticket, oneshot::Sender<Answer>>,
     /// The sessions that wait for their turns.
     grants: HashMap<Ticket, oneshot::Sender<Grant>>,
+    /// Those that will wait for the permission to commit.
+    commits: HashMap<Ticket, oneshot::Sender<()>>,
     /// For each turn, the input by which its session ends it.
     endings: FuturesUnordered<BoxFuture<'static, Input>>,
-    tickets: Ticket,
     admitted: bool,
     finding: AuditResult,
     request_sizes: RequestSizes,
@@ -70,8 +71,8 @@ impl Owner {
             finding: AuditResult::default(),
             clients: HashMap::new(),
             grants: HashMap::new(),
+            commits: HashMap::new(),
             endings: FuturesUnordered::new(),
-            tickets: 0,
             request_sizes: RequestSizes::default(),
             answered: 0,
             trouble: None,
@@ -90,16 +91,16 @@ impl Owner {
                         self.log = Some(queue);
                         Input::LogConnected
                     }
-                    Some(Event::Order(request, reply)) => self.order(request, reply),
-                    Some(Event::Turn { request, reply, grant, script }) => {
-                        let (input, ticket) = (self.order(request, reply), self.tickets);
+                    Some(Event::Order(ticket, request, reply)) => self.order(ticket, request, reply),
+                    Some(Event::Turn { ticket, request, reply, grant, commit, ended }) => {
                         self.grants.insert(ticket, grant);
-                        let ending = move |script| match script {
-                            Ok(script) => Input::Fill(ticket, script),
+                        self.commits.insert(ticket, commit);
+                        let ending = move |ended| match ended {
+                            Ok(()) => Input::Committed(ticket),
                             Err(_) => Input::Withdraw(ticket),
                         };
-                        self.endings.push(script.map(ending).boxed());
-                        input
+                        self.endings.push(ended.map(ending).boxed());
+                        self.order(ticket, request, reply)
                     }
                     Some(Event::AuditResult(finding)) => {
                         self.on_finding(finding);
@@ -130,10 +131,9 @@ impl Owner {
         }
     }
 
-    fn order(&mut self, request: Request, reply: oneshot::Sender<Answer>) -> Input {
-        self.tickets += 1;
-        self.clients.insert(self.tickets, reply);
-        Input::Order(self.tickets, request)
+    fn order(&mut self, ticket: Ticket, request: Request, reply: oneshot::Sender<Answer>) -> Input {
+        self.clients.insert(ticket, reply);
+        Input::Order(ticket, request)
     }
 
     /// Dispatches an output of the core. Returns the error if it is fatal.
@@ -156,6 +156,10 @@ impl Owner {
                 let _ = self.grants.remove(&ticket)?.send(grant);
                 return None;
             }
+            Output::Commit(ticket) => {
+                let _ = self.commits.remove(&ticket)?.send(());
+                return None;
+            }
             Output::Open => return self.send_to_database(Run::Open).await,
             Output::Run(steps) => return self.send_to_database(Run::Steps(steps)).await,
             Output::Consult(subject) => return self.send_to_database(Run::Consult(subject)).await,
@@ -166,6 +170,7 @@ impl Owner {
             Output::Answer(ticket, answer) => {
                 self.answered += u64::from(matches!(answer, Answer::Reply(_)));
                 self.grants.remove(&ticket);
+                self.commits.remove(&ticket);
                 if let Some(client) = self.clients.remove(&ticket) {
                     // The client may have disconnected.
                     let _ = client.send(answer);
@@ -223,7 +228,7 @@ impl Owner {
             held: self.core.held(),
             diverged: self.core.diverged(),
             turn: self.core.open_turn(),
-            last_turn: self.core.last_turn(),
+            has_older_servers: self.core.has_older_servers(),
             is_turn_contended: self.core.is_turn_contended(),
             caught_up: self.core.is_serving(),
             serving: self.core.is_serving() && !self.finding.outvoted,

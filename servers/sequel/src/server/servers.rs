@@ -9,8 +9,17 @@ use crate::core::Hold;
 use crate::core::turn::OpenTurn;
 use crate::storage::{Installation, Instance};
 
-/// What this version can execute. It does not start beside a running server with a lower level.
-pub const FEATURE_LEVEL: u32 = 1;
+/// What this version can execute: 1 is 0.3.0, and 2 applies the changes of turns in their own form.
+pub const FEATURE_LEVEL: u32 = 2;
+
+/// The lowest level beside which this version starts.
+pub const OLDEST_LEVEL: u32 = 1;
+
+/// Whether any of these servers is of 0.3.0. One that is offline may return.
+#[must_use]
+pub fn has_older_servers<'a>(mut servers: impl Iterator<Item = &'a (ServerInfo, bool)>) -> bool {
+    servers.any(|(about, _)| about.feature_level == OLDEST_LEVEL)
+}
 
 /// The state that a server publishes.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]

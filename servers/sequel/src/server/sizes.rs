@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::core::changes::MAX_CHANGES;
 use crate::core::trim::MAX_RETAINED;
 
-/// The maximum size of the batches that ZooKeeper retains, and the same for the scripts of turns.
+/// The maximum size of the batches that ZooKeeper retains.
 const MAX_BYTES: usize = 256 << 20;
+
+/// The same for the changes of turns. A server that runs must not fall behind by a few of the largest.
+const MAX_SCRIPT_BYTES: usize = 4 * MAX_CHANGES;
 
 /// The sizes of the newest requests, for size-based retention.
 #[derive(Debug, Default)]
@@ -36,7 +40,7 @@ impl RequestSizes {
     pub(super) fn add_script(&mut self, position: u64, size: usize) {
         self.script_total += size;
         self.script_total -= self.scripts.insert(position, size).unwrap_or(0);
-        while (self.script_total > MAX_BYTES || self.scripts.len() as u64 > MAX_RETAINED)
+        while (self.script_total > MAX_SCRIPT_BYTES || self.scripts.len() as u64 > MAX_RETAINED)
             && let Some((oldest, size)) = self.scripts.pop_first()
         {
             self.script_total -= size;

@@ -59,17 +59,6 @@ pub fn block_body<'a>(tokens: &Tokens<'a>) -> Option<Cow<'a, str>> {
     bodies(tokens).into_iter().find_map(|(_, body)| Some(body?.text))
 }
 
-/// Whether a statement defines a function of SQL that returns one row of its query.
-pub(super) fn is_scalar(tokens: &Tokens<'_>) -> bool {
-    let has = |first, second| {
-        (0..tokens.len())
-            .any(|at| tokens.is(at, first) && name(tokens.text(at + 1).trim_matches('\'')) == second)
-    };
-    has("language", "sql")
-        && tokens.have(&["returns"])
-        && !["setof", "table", "void"].into_iter().any(|set| has("returns", set))
-}
-
 /// The text of the literal at this token, unless it has escapes.
 pub(super) fn body<'a>(tokens: &Tokens<'a>, at: usize) -> Option<Body<'a>> {
     let whole = tokens.text(at);

@@ -6,7 +6,7 @@ use std::ops::Range;
 use squawk_lexer::{LiteralKind, TokenKind};
 
 use super::bodies::{MAX_BODY_DEPTH, bodies, body};
-use super::writes::edited;
+use super::rewrites::edited;
 use super::{Tokens, begins_with};
 
 /// A statement of PostgreSQL with the same meaning, without `U&"…"` names, and with each body in one literal that

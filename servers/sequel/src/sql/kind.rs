@@ -44,6 +44,9 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
             unlogged()
         }
         "with" if tokens.have(&["insert", "update", "delete", "merge"]) => Kind::Write,
+        "alter" | "drop" if dialect == Dialect::Sqlite && names_own(tokens) => Kind::Refused(Box::new(
+            Message::error("42501", "tables whose names begin with _sequel_ belong to sequeld"),
+        )),
         "create" | "drop" => definition(dialect, tokens),
         "alter" if tokens.is(1, "system") => not_replicated("ALTER SYSTEM"),
         "copy" => copy(dialect, tokens),
@@ -79,14 +82,17 @@ pub fn kind(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
     }
 }
 
+/// SQLite's authorizer is not told the new name of a table, nor whether a trigger is dropped with its table.
+fn names_own(tokens: &Tokens<'_>) -> bool {
+    (1..tokens.len()).any(|at| {
+        let name = || tokens.text(at).trim_start_matches(['"', '\'', '`', '[']).to_ascii_lowercase();
+        (tokens.is(1, "trigger") || tokens.follows(at, &["to"]) && tokens.follows(at - 1, &["rename"]))
+            && name().starts_with("_sequel_")
+    })
+}
+
 /// A query, unless it is known to write. The database finds the writes that are missed here.
 fn select(tokens: &Tokens<'_>) -> Kind {
-    // Before `FROM` or a dot, the token is the name of a table or of a schema.
-    let is_modifier =
-        |at| tokens.is_one_of(at, TEMPORARY) && tokens.is_name(at + 1) && !tokens.is(at + 1, "from");
-    if (0..tokens.len()).any(|at| tokens.follows(at, &["into", "global", "local"]) && is_modifier(at)) {
-        return temporary();
-    }
     if tokens.have(&["into"]) || tokens.call(&["nextval", "setval"]).is_some() || bypasses_read_only(tokens) {
         Kind::Write
     } else {
@@ -111,7 +117,7 @@ pub fn bypasses_read_only(tokens: &Tokens<'_>) -> bool {
 }
 
 /// Whether the statement is an `EXPLAIN ANALYZE` that creates a table.
-fn explains_definition(tokens: &Tokens<'_>) -> bool {
+pub(super) fn explains_definition(tokens: &Tokens<'_>) -> bool {
     tokens.is(0, "explain")
         && tokens.have(&["analyse", "analyze"])
         && (0..tokens.len()).any(|at| {
@@ -124,7 +130,7 @@ const TEMPORARY: &[&str] = &["temp", "temporary"];
 
 fn temporary() -> Kind {
     refused(
-        "temporary tables are not supported, because only one session would have them",
+        "temporary tables are not supported with SQLite",
         "Use a CTE (WITH … AS), or an ordinary table with a column for the session.",
     )
 }
@@ -135,19 +141,11 @@ fn unlogged() -> Kind {
 
 fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
     let modifier = (1..5).find(|&at| !tokens.is_one_of(at, &["or", "replace", "global", "local"]));
-    // A temporary function lasts for its write, and migrations use that.
-    let is_temp = |at| match dialect {
-        Dialect::Sqlite => tokens.is(at, "temp"),
-        Dialect::Postgres => {
-            tokens.is_named(at, &["pg_temp"]) && tokens.is(0, "create") && tokens.is(1, "table")
-        }
-    };
-    let is_in_temp = |at| is_temp(at) && tokens.text(at + 1) == ".";
-    if modifier.is_some_and(|at| tokens.is_one_of(at, TEMPORARY)) || (2..7).any(is_in_temp) {
-        return temporary();
-    }
     if dialect == Dialect::Sqlite {
-        return Kind::Write;
+        let is_in_temp = |at| tokens.is(at, "temp") && tokens.text(at + 1) == ".";
+        let is_temporary =
+            modifier.is_some_and(|at| tokens.is_one_of(at, TEMPORARY)) || (2..7).any(is_in_temp);
+        return if is_temporary { temporary() } else { Kind::Write };
     }
     if tokens.is(1, "unlogged") {
         return unlogged();
@@ -156,12 +154,6 @@ fn definition(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
         if tokens.is(1, name) {
             return not_replicated(&format!("{} {name}", tokens.text(0)).to_uppercase());
         }
-    }
-    if tokens.have(&["index"]) && (1..5).any(|at| tokens.is(at, "concurrently")) {
-        return refused(
-            "CONCURRENTLY is not supported, because every write runs in a transaction block",
-            "Omit it, or run the statement on each database directly: an index changes no results.",
-        );
     }
     Kind::Write
 }
@@ -177,7 +169,7 @@ fn two_phase_commit() -> Kind {
     refused("two-phase commit is not supported", "Use COMMIT.")
 }
 
-/// `COPY … TO` is a read, and `COPY … FROM STDIN` a write. The direction follows the table or the query.
+/// `COPY … TO` is a read, and `COPY … FROM` a write. The direction follows the table or the query.
 fn copy(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
     let mut parentheses = 0_usize;
     for at in 1..tokens.len() {
@@ -189,13 +181,7 @@ fn copy(dialect: Dialect, tokens: &Tokens<'_>) -> Kind {
             _ if tokens.is(at, "from") && dialect == Dialect::Sqlite => {
                 return refused("COPY … FROM is not supported with SQLite", "Use INSERT with many rows.");
             }
-            _ if tokens.is(at, "from") && tokens.is(at + 1, "stdin") => return Kind::Write,
-            _ if tokens.is(at, "from") => {
-                return refused(
-                    "COPY … FROM a file or a program is not supported, because each server would read its own",
-                    "Use COPY … FROM STDIN, or \\copy in psql.",
-                );
-            }
+            _ if tokens.is(at, "from") => return Kind::Write,
             _ => {}
         }
     }
@@ -249,22 +235,20 @@ mod tests {
             ("COPY t TO STDOUT", "copy"),
             ("COPY (SELECT a FROM t) TO STDOUT", "copy"),
             ("COPY t (a, b) FROM STDIN", "write"),
-            ("COPY t FROM 'stdin'", "refused"),
-            ("COPY t FROM PROGRAM 'cat'", "refused"),
+            ("COPY t FROM 'stdin'", "write"),
+            ("COPY t FROM PROGRAM 'cat'", "write"),
             ("CREATE TABLE temp_values (a int)", "write"),
-            ("CREATE TEMPORARY TABLE a (a int)", "refused"),
-            ("CREATE OR REPLACE LOCAL TEMP VIEW a AS SELECT 1", "refused"),
+            ("CREATE TEMPORARY TABLE a (a int)", "write"),
             ("CREATE TABLE temp (a int)", "write"),
-            ("CREATE TABLE \"pg_temp\".a (a int)", "refused"),
             ("CREATE UNIQUE INDEX temp ON t (a)", "write"),
             ("DROP TABLE temporary", "write"),
             ("SELECT * INTO temp FROM t", "write"),
             ("ALTER TABLE a ADD unlogged bool", "write"),
             ("CREATE UNLOGGED TABLE a (a int)", "refused"),
             ("ALTER TABLE a SET UNLOGGED", "refused"),
-            ("SELECT * INTO TEMP u FROM t", "refused"),
+            ("SELECT * INTO TEMP u FROM t", "write"),
             ("SELECT lo_unlink(7)", "write"),
-            ("CREATE INDEX CONCURRENTLY i ON t (a)", "refused"),
+            ("CREATE INDEX CONCURRENTLY i ON t (a)", "write"),
             ("CREATE UNIQUE INDEX i ON t (a)", "write"),
             ("DROP DATABASE a", "refused"),
             ("ALTER SYSTEM SET fsync = off", "refused"),

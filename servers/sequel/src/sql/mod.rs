@@ -1,61 +1,48 @@
-//! Lexical analysis of SQL: splits, classifies, checks and rewrites statements.
+//! Lexical analysis of SQL: splits statements, and chooses where each is executed.
 //!
-//! The database is the authority. A statement classified as a read runs in a read-only transaction, and is
-//! ordered if the database reports that it would write. So no parser is needed, and no statement is rejected
-//! for being unknown here.
+//! The database is the authority. A statement classified as a read runs in a read-only transaction, and becomes a
+//! write if the database reports one. So no parser is needed, and no statement is rejected for being unknown here.
 
 mod bodies;
-mod boundaries;
-mod casts;
 mod catalog;
-mod clock_words;
 mod control;
-mod copy_data;
 mod counters;
-mod effects;
 mod escapes;
 mod handlers;
 mod kind;
 mod lexer;
 mod locks;
-mod loops;
 mod parameters;
 mod reach;
+mod rewrites;
 mod setters;
-mod side_effects;
 mod statement;
 mod template;
-mod times;
 mod tokens;
-mod warnings;
-mod writes;
+mod verbs;
 
 use std::ops::Range;
 
 use squawk_lexer::TokenKind;
 
 pub use bodies::block_body;
-pub use boundaries::{boundary_checks, check_boundaries, check_escaped_quotes, check_setters};
-pub use catalog::{Catalog, Definitions};
-pub use clock_words::{ClockWord, has_clock_word};
+pub use catalog::Catalog;
 pub use control::{Control, WRITE_PRAGMAS, are_transaction_modes};
-pub use copy_data::CopyFormat;
 pub(crate) use counters::Counters;
 pub use counters::{COUNTERS, check_counters, unknown_counter};
-pub use effects::stores_rows;
-pub use escapes::unescaped;
+use escapes::unescaped;
 pub use kind::{Kind, bypasses_read_only, kind};
-pub use locks::{Locking, parse_timeout, tag_without_rows, with_lock_wrappers};
-pub(crate) use parameters::FIRST_USER_OID;
+use locks::with_lock_wrappers;
+pub use locks::{Locking, parse_timeout};
 pub use parameters::pin_types;
 pub use reach::{Reach, Reaches};
-pub use setters::{COMPUTED, Setter};
-pub use side_effects::SideEffects;
+pub use rewrites::rewritten;
+pub use setters::Setter;
 pub(crate) use statement::DEFAULT_SETTINGS;
 pub use statement::Statement;
 pub use template::{Template, name};
 pub use tokens::{Tokens, begins_with};
-pub use writes::{Write, needs_catalog, write};
+pub use verbs::{has_clock_word, is_definition, is_pure, stores_rows};
 
 /// A SQL dialect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,12 +2,12 @@
 
 use squawk_lexer::TokenKind;
 
-use super::writes::edited;
+use super::rewrites::edited;
 use super::{Catalog, Dialect, Tokens};
 use crate::sql::Statement;
 
 /// The first OID of user-defined types, whose OIDs differ between databases.
-pub(crate) const FIRST_USER_OID: u32 = 16_384;
+const FIRST_USER_OID: u32 = 16_384;
 
 /// Pins the types of a statement's parameters. `described` holds those that were described to the client when
 /// it prepared the statement: they apply even if a column's type has changed since.
@@ -53,9 +53,7 @@ mod tests {
 
     #[test]
     fn described_types_hold_and_user_types_go_by_name() {
-        let definitions =
-            serde_json::json!({ "tables": [], "functions": [], "types": { "20000": "public.state" } });
-        let catalog = Catalog::new(serde_json::from_value(definitions).expect("definitions"));
+        let catalog = Catalog::of(r#"[[], {"20000": "public.state"}]"#).expect("a catalog");
         let written = Statement {
             sql: "SELECT $1, $2, $3, $4, '$3'".to_owned(),
             types: vec![20],

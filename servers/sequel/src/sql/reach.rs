@@ -1,20 +1,39 @@
-//! What a statement may do to its session, through all the definitions that it can reach by name.
+//! What a statement may do besides changing rows, through all the definitions that it can reach by name.
 //!
-//! This is an upper bound. It selects the statements about which the database is asked, so that all others pay
-//! nothing.
+//! This is an upper bound. It selects the statements that need their own session, or about which the database is
+//! asked, so that all others pay nothing.
 
 use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 
 use super::bodies::{bodies, body};
-use super::casts::{Types, has_clock_literal};
-use super::effects::Verb;
-use super::setters::{COMPUTED, Setter, setters};
+use super::handlers::catches_refusal;
+use super::kind::{LARGE_OBJECTS, explains_definition};
+use super::setters::{COMPUTED, Setter, literal_name, setters};
+use super::verbs::{DEFINES, is_definition, written_table};
 use super::{Locking, Tokens, name};
 
 /// Functions in C that execute a query.
 const EXECUTORS: &[&str] = &["crosstab", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat"];
+
+/// The beginnings of the names that refer to the state of a session, or to the identity of its transaction.
+const OF_SESSION: &[&str] = &[
+    "cmin",
+    "current_setting",
+    "currval",
+    "dblink",
+    "inet_client_",
+    "lastval",
+    "pg_backend_pid",
+    "pg_current_",
+    "pg_listening_",
+    "pg_settings",
+    "pg_stat_activity",
+    "setseed",
+    "txid_",
+    "xmin",
+];
 
 /// What a statement or a definition may do.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -23,24 +42,22 @@ pub struct Reach {
     pub locking: Locking,
     /// The places at which it may change settings.
     pub setters: BTreeSet<Setter>,
-    /// Whether it has `RESET`, whose value only the client's session knows.
-    pub resets: bool,
+    /// The settings that it may read by name.
+    pub read_settings: BTreeSet<String>,
     /// Whether it has `NOTIFY` or `pg_notify()`.
     pub notifies: bool,
-    /// Whether it has `LISTEN` or `UNLISTEN`.
-    pub listens: bool,
     /// Whether it executes code that cannot be read, and so may do anything.
     pub is_dynamic: bool,
-    /// Whether it has `current_setting()`.
-    pub reads_settings: bool,
+    /// Whether it may write to the catalogs.
+    pub defines: bool,
+    /// Whether it may depend on its session, or leave something in it.
+    pub uses_session: bool,
     /// Whether it has `setseed()`.
     pub seeds: bool,
-    /// Whether it has `random()`.
-    pub draws: bool,
+    /// Whether a read-only transaction may refuse it.
+    pub writes: bool,
     /// Whether it may succeed in a read-only transaction without its write.
     pub hides_write: bool,
-    /// A definition that converts a literal such as `'now'` to a time.
-    pub clock_reader: Option<String>,
 }
 
 /// A definition that has code, from `storage/postgres/sources.sql`.
@@ -49,8 +66,6 @@ pub(super) struct Source {
     name: String,
     runs_on: Usage,
     text: String,
-    /// Whether its search path lacks the schema `sequel`, or its names are resolved already.
-    has_own_path: bool,
 }
 
 /// How a statement has to use a name so that its code runs.
@@ -68,7 +83,11 @@ type Key = (Usage, String);
 
 /// The reach of the definitions that have any.
 #[derive(Clone, Debug, Default)]
-pub struct Reaches(HashMap<Key, Reach>);
+pub struct Reaches {
+    known: HashMap<Key, Reach>,
+    /// Whether any of them does more than write.
+    has_effects: bool,
+}
 
 /// What a text does itself, and the names that it uses.
 #[derive(Default)]
@@ -77,27 +96,25 @@ struct Scan {
     uses: BTreeSet<Key>,
 }
 
-impl Source {
-    /// Its name, if reading that runs its code.
-    pub(super) fn computed_relation(&self) -> Option<String> {
-        (self.runs_on == Usage::Mention).then(|| self.name.clone())
-    }
-}
-
 impl Reach {
     /// Merges another reach.
     pub fn add(&mut self, other: &Self) {
-        self.setters.extend(other.setters.iter().cloned());
-        self.resets |= other.resets;
         self.locking = self.locking.and(other.locking);
+        self.setters.extend(other.setters.iter().cloned());
+        self.read_settings.extend(other.read_settings.iter().cloned());
         self.notifies |= other.notifies;
-        self.listens |= other.listens;
         self.is_dynamic |= other.is_dynamic;
-        self.reads_settings |= other.reads_settings;
+        self.defines |= other.defines;
+        self.uses_session |= other.uses_session;
         self.seeds |= other.seeds;
-        self.draws |= other.draws;
+        self.writes |= other.writes;
         self.hides_write |= other.hides_write;
-        self.clock_reader = self.clock_reader.take().or_else(|| other.clock_reader.clone());
+    }
+
+    /// Whether it only reads and writes rows, so that any session can execute it.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        !self.may_set() && !self.notifies && !self.defines && !self.uses_session
     }
 
     /// Whether it may send a notification.
@@ -112,15 +129,8 @@ impl Reach {
         !self.setters.is_empty() || self.is_dynamic
     }
 
-    /// Whether one of its setters has this name.
-    #[must_use]
-    pub fn sets(&self, name: &str) -> bool {
+    fn sets(&self, name: &str) -> bool {
         self.setters.iter().any(|setter| setter.name == name)
-    }
-
-    /// The names that it may set in this scope.
-    pub fn names(&self, is_local: bool) -> impl Iterator<Item = &str> {
-        self.setters.iter().filter(move |setter| setter.is_local == is_local).map(|setter| &*setter.name)
     }
 
     /// Whether it must not be tried as a read, because the database would not report its effect.
@@ -128,48 +138,38 @@ impl Reach {
     pub fn is_silent_write(&self) -> bool {
         self.hides_write || self.notifies && self.sets("client_min_messages")
     }
-
-    /// Whether the values of settings after it do not show which of them its session keeps.
-    #[must_use]
-    pub fn has_unclear_scope(&self) -> bool {
-        self.names(false)
-            .any(|name| name == COMPUTED || self.names(true).any(|local| local == name || local == COMPUTED))
-    }
-
-    /// The same reach, in which all setters are untraced, or none.
-    #[must_use]
-    pub fn with_untraced(mut self, is_untraced: bool) -> Self {
-        self.setters = self.setters.into_iter().map(|setter| Setter { is_untraced, ..setter }).collect();
-        self
-    }
 }
 
 impl Reaches {
-    /// Follows the names in all definitions. `hiding` has the functions that catch the refusal of a write.
-    pub(super) fn new(sources: &[Source], hiding: &BTreeSet<String>, types: &Types) -> Self {
-        let mut users = HashMap::<Key, Vec<&Source>>::new();
+    /// Follows the names in all definitions.
+    pub(super) fn new(sources: &[Source]) -> Self {
+        let mut users = HashMap::<Key, Vec<(&Source, bool)>>::new();
         let mut waiting = Vec::new();
         for source in sources {
             let tokens = Tokens::of(&source.text);
-            let Scan { mut reach, uses } = Scan::of_code(&tokens);
-            reach.hides_write = source.runs_on == Usage::Call && hiding.contains(&source.name);
-            reach.clock_reader = has_clock_literal(&tokens, types).then(|| source.name.clone());
-            uses.into_iter().for_each(|key| users.entry(key).or_default().push(source));
-            waiting.extend((reach != Reach::default()).then_some((source, reach)));
+            let (Scan { mut reach, uses }, catches) = (Scan::of_code(&tokens), catches_refusal(&tokens));
+            // The text of a trigger or a rule begins with `CREATE`.
+            if source.runs_on != Usage::Call {
+                (reach.defines, reach.writes) = (false, reach.locking.locks_rows);
+            }
+            uses.into_iter().for_each(|key| users.entry(key).or_default().push((source, catches)));
+            waiting.extend((reach != Reach::default()).then_some(((source, catches), reach)));
         }
         let mut reaches = Self::default();
         // A reach only grows, so this ends even with mutual recursion.
-        while let Some((source, mut reach)) = waiting.pop() {
+        while let Some(((source, catches), mut reach)) = waiting.pop() {
             if matches!(source.runs_on, Usage::Write | Usage::Any) {
                 // A write waits for its turn, however its triggers lock rows.
                 reach.locking =
                     Locking { locks_rows: false, has_nowait: false, skips: false, ..reach.locking };
             }
+            reach.hides_write |= catches && reach.writes;
+            reaches.has_effects |= reach != Reach { writes: true, ..Reach::default() };
             let key = (source.runs_on, source.name.clone());
             let callers = users.get(&key).into_iter().flatten();
-            let known = reaches.0.entry(key).or_default();
+            let known = reaches.known.entry(key).or_default();
             let before = known.clone();
-            known.add(&if source.has_own_path { reach.with_untraced(true) } else { reach });
+            known.add(&reach);
             if *known != before {
                 waiting.extend(callers.map(|caller| (*caller, known.clone())));
             }
@@ -180,38 +180,43 @@ impl Reaches {
     /// Whether no definition has any reach.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.known.is_empty()
     }
 
-    /// The settings that definitions change.
-    pub(super) fn settings(&self) -> impl Iterator<Item = &String> {
-        self.0.values().flat_map(|reach| &reach.setters).map(|setter| &setter.name)
+    pub(super) fn has_hidden_writes(&self) -> bool {
+        self.has_effects && self.known.values().any(|reach| reach.hides_write)
     }
 
     /// The reach of executing a statement. `new` has the definitions of its own transaction.
     pub(super) fn of(&self, tokens: &Tokens<'_>, new: &Self) -> Reach {
-        if is_inert(tokens) { Reach::default() } else { self.of_text(tokens, new) }
+        if is_definition(tokens) || tokens.is_one_of(0, &["analyse", "analyze", "prepare", "show", "vacuum"])
+        {
+            return Reach { defines: is_definition(tokens), ..Reach::default() };
+        }
+        let mut reach = self.of_text(tokens, new);
+        let stores = |at| tokens.is(at, "into") && !tokens.follows(at, &["insert", "merge"]);
+        reach.defines |= explains_definition(tokens) || (0..tokens.len()).any(stores);
+        reach
     }
 
     /// Adds to `new` what a statement defines.
-    pub(super) fn define(&self, tokens: &Tokens<'_>, types: &Types, new: &mut Self) {
+    pub(super) fn define(&self, tokens: &Tokens<'_>, new: &mut Self) {
         let mut reach = self.of_text(tokens, new);
-        if super::block_body(tokens).is_some_and(|body| has_clock_literal(&Tokens::of(&body), types)) {
-            reach.clock_reader = Some("a new function".to_owned());
-        }
-        if reach == Reach::default() {
-            return;
-        }
+        // What it defines does not repeat the statement itself.
+        let body = super::block_body(tokens).map(|body| Scan::of_code(&Tokens::of(&body)).reach);
+        let mut callees = self.known.values().chain(new.known.values());
+        reach.defines =
+            body.is_some_and(|own| own.defines) || callees.any(|own| own.defines) && !tokens.is(1, "table");
+        // The body of a function in another language may do anything.
+        reach.is_dynamic |=
+            tokens.have(&["language"]) && bodies(tokens).is_empty() && !tokens.have(&["sql", "c"]);
         let object = (1..5).find(|&at| tokens.is_one_of(at, &["function", "procedure", "view"]));
-        let (key, reach) = match object.filter(|_| tokens.is(0, "create")) {
-            Some(at) => ((Usage::Mention, name(tokens.text(tokens.last_part(at + 1)))), reach),
-            // Any later statement may run it, so it must cause no refusal by itself.
-            None => {
-                let harmless = Reach { seeds: false, draws: false, clock_reader: None, ..reach };
-                ((Usage::Any, String::new()), harmless.with_untraced(false))
-            }
+        let key = match object.filter(|_| tokens.is(0, "create")) {
+            Some(at) => (Usage::Mention, name(tokens.text(tokens.last_part(at + 1)))),
+            // Any later statement may run it.
+            None => (Usage::Any, String::new()),
         };
-        new.0.entry(key).or_default().add(&reach);
+        new.known.entry(key).or_default().add(&Reach { seeds: false, ..reach });
     }
 
     fn of_text(&self, tokens: &Tokens<'_>, new: &Self) -> Reach {
@@ -223,13 +228,14 @@ impl Reaches {
             },
         };
         scan.add_effects(tokens);
-        if !self.is_empty() || !new.is_empty() {
+        let calls = || (1..tokens.len()).any(|at| tokens.text(at) == "(") || tokens.is(0, "do");
+        if self.has_effects || !new.is_empty() || !self.is_empty() && calls() {
             scan.add_uses(tokens);
             scan.uses.insert((Usage::Any, String::new()));
         }
         let resolve = |Scan { reach, uses }: &mut Scan| {
             uses.iter()
-                .flat_map(|key| [self.0.get(key), new.0.get(key)])
+                .flat_map(|key| [self.known.get(key), new.known.get(key)])
                 .flatten()
                 .for_each(|own| reach.add(own));
         };
@@ -244,22 +250,20 @@ impl Reaches {
     }
 }
 
-/// Whether a statement runs none of the code that it names.
-fn is_inert(tokens: &Tokens<'_>) -> bool {
-    let is_query = tokens.is_one_of(1, &["materialized", "table"]) && tokens.have(&["select"]);
-    tokens.is(0, "create") && !is_query
-        || tokens.is_one_of(0, &["alter", "comment", "drop", "grant", "prepare", "revoke"])
-        || tokens.is_one_of(0, &["analyse", "analyze", "cluster", "reindex", "show", "vacuum"])
-}
-
 impl Scan {
     fn of_code(tokens: &Tokens<'_>) -> Self {
         let mut scan = Self::default();
         scan.add_effects(tokens);
         scan.add_uses(tokens);
-        scan.reach.is_dynamic |= (0..tokens.len()).any(|at| {
-            tokens.is(at, "execute") && !tokens.is_one_of(at + 1, &["function", "on", "procedure"])
-        });
+        let executes =
+            |at| tokens.is(at, "execute") && !tokens.is_one_of(at + 1, &["function", "on", "procedure"]);
+        for at in (0..tokens.len()).filter(|&at| executes(at)) {
+            // Dynamic SQL is known as far as it begins with a literal, which may be that of `format()`.
+            let first = body(tokens, at + if tokens.is_call(at + 1, &["format"]) { 3 } else { 1 });
+            scan.reach.writes |=
+                first.is_none_or(|first| !super::begins_with(&first.text, &["select", "with"]));
+            scan.reach.is_dynamic = true;
+        }
         if scan.reach.is_dynamic {
             scan.add_literals(tokens);
         }
@@ -275,13 +279,21 @@ impl Scan {
                 |words| tokens.is_one_of(at, words) && (tokens.begins_statement(at) || tokens.is(1, "rule"));
             reach.notifies |= is_command(&["notify"])
                 || tokens.is_call(at, &["pg_notify", "triggered_change_notification"]);
-            reach.resets |= is_command(&["reset"]);
-            reach.listens |= is_command(&["listen", "unlisten"]);
+            reach.defines |= tokens.is_one_of(at, DEFINES) && tokens.begins_statement(at);
+            reach.uses_session |= tokens.begins_with_one_of(at, OF_SESSION)
+                || is_command(&["deallocate", "listen", "open", "prepare", "unlisten"]);
             reach.is_dynamic |= tokens.is_call(at, EXECUTORS);
-            reach.reads_settings |= tokens.is_call(at, &["current_setting"]);
+            reach
+                .read_settings
+                .extend(tokens.is_call(at, &["current_setting"]).then(|| literal_name(tokens, at + 2)));
             reach.locking.scan(tokens, at);
             reach.seeds |= tokens.is_call(at, &["setseed"]);
-            reach.draws |= tokens.is_call(at, &["random", "random_normal"]);
+            // A read-only transaction permits these.
+            reach.hides_write |= tokens.is_call(at, LARGE_OBJECTS);
+            reach.writes |= reach.defines
+                || reach.locking.locks_rows
+                || tokens.is_call(at, &["nextval", "setval"])
+                || written_table(tokens, at).is_some();
         }
     }
 
@@ -294,7 +306,7 @@ impl Scan {
             if tokens.text(at + 1) == "(" || tokens.qualified(at) < at {
                 add(Usage::Call, at);
             }
-            if let Some(table) = Verb::at(tokens, at).map(|(_, table)| table).or(truncates.then_some(at)) {
+            if let Some(table) = written_table(tokens, at).or(truncates.then_some(at)) {
                 add(Usage::Write, table);
             }
         }
@@ -333,15 +345,9 @@ mod tests {
             ("job", Usage::Write, "wake()"),
             ("queue", Usage::Write, "DELETE FROM job"),
         ]
-        .map(|(name, runs_on, text)| Source {
-            name: name.into(),
-            runs_on,
-            text: text.into(),
-            has_own_path: false,
-        });
-        let (reaches, mut new) =
-            (Reaches::new(&sources, &BTreeSet::new(), &Types::default()), Reaches::default());
-        reaches.define(&Tokens::of("CREATE VIEW fresh AS TABLE waking"), &Types::default(), &mut new);
+        .map(|(name, runs_on, text)| Source { name: name.into(), runs_on, text: text.into() });
+        let (reaches, mut new) = (Reaches::new(&sources), Reaches::default());
+        reaches.define(&Tokens::of("CREATE VIEW fresh AS TABLE waking"), &mut new);
         for (sql, expected) in [
             ("TABLE waking", true),
             ("TABLE fresh", true),

@@ -6,7 +6,7 @@ use super::Tokens;
 use super::bodies::body;
 
 /// The placeholder for the name of a setting that is computed.
-pub const COMPUTED: &str = "";
+pub(super) const COMPUTED: &str = "";
 
 /// A `SET`, a `RESET`, a `set_config()` or an `UPDATE pg_settings`. One with a computed scope counts as two.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -15,8 +15,6 @@ pub struct Setter {
     pub name: String,
     /// Whether the value ends with the transaction.
     pub is_local: bool,
-    /// Whether it bypasses `sequel.set_config()`, which records its calls.
-    pub is_untraced: bool,
 }
 
 /// The name of a setting, and whether its scope is local, if that is known.
@@ -25,9 +23,9 @@ type Target = (String, Option<bool>);
 /// The setters in a text, without those of the functions that it calls.
 pub(super) fn setters(tokens: &Tokens<'_>) -> Vec<Setter> {
     let mut found = Vec::new();
-    let mut add = |(name, scope): Target, is_untraced| {
+    let mut add = |(name, scope): Target| {
         let scopes = [false, true].into_iter().filter(|is_local| scope.is_none_or(|own| own == *is_local));
-        found.extend(scopes.map(|is_local| Setter { name: name.clone(), is_local, is_untraced }));
+        found.extend(scopes.map(|is_local| Setter { name: name.clone(), is_local }));
     };
     let mut open = Vec::new();
     for at in 0..tokens.len() {
@@ -35,18 +33,17 @@ pub(super) fn setters(tokens: &Tokens<'_>) -> Vec<Setter> {
             TokenKind::OpenParen => open.push(at.wrapping_sub(1)),
             TokenKind::CloseParen => {
                 if let Some(call) = open.pop().filter(|&call| tokens.is_named(call, &["set_config"])) {
-                    let is_untraced = tokens.is_named(tokens.qualified(call), &["pg_catalog"]);
-                    add((literal_name(tokens, call + 2), last_argument(tokens, at - 1)), is_untraced);
+                    add((literal_name(tokens, call + 2), last_argument(tokens, at - 1)));
                 }
             }
             _ if tokens.is_one_of(at, &["set", "reset"]) && tokens.begins_statement(at) => {
-                command(tokens, at).into_iter().for_each(|target| add(target, true));
+                command(tokens, at).into_iter().for_each(&mut add);
             }
             _ if tokens.is(at, "update") && tokens.is_named(tokens.last_part(at + 1), &["pg_settings"]) => {
-                add((COMPUTED.to_owned(), Some(false)), true);
+                add((COMPUTED.to_owned(), Some(false)));
             }
             _ if tokens.is_call(at, &["set_limit"]) => {
-                add(("pg_trgm.similarity_threshold".to_owned(), Some(false)), true);
+                add(("pg_trgm.similarity_threshold".to_owned(), Some(false)));
             }
             _ => {}
         }

@@ -34,6 +34,8 @@ pub(crate) const DEFAULT_SETTINGS: &[(&str, &str)] = &[
     ("application_name", ""),
     ("check_function_bodies", "on"),
     ("session_replication_role", "origin"),
+    ("client_min_messages", "notice"),
+    ("statement_timeout", "0"),
     ("search_path", "\"$user\", public"),
     // This comes last, since the role may not be permitted to set the others.
     ("role", "none"),

@@ -96,7 +96,7 @@ pub trait Database: Send {
 }
 
 /// The maximum size of a stored result of a named request, in bytes.
-const MAX_NAMED: usize = 8 * 1024;
+pub const MAX_NAMED: usize = 8 * 1024;
 
 /// Encodes the result of a named request for storage.
 #[must_use]

@@ -1,7 +1,7 @@
 //! Classifies a failed step: its error is either the result of a request, or a local fault.
 //!
-//! An error that every database returns is the request's result. Any other is a fault of this server: the
-//! transaction is rolled back and retried.
+//! An error that every database returns is the result of a write of 0.3.0. Any other, and any error in the changes
+//! of a turn, is a fault of this server: the transaction is rolled back and retried.
 
 use quorumkv_mutants::mutant;
 
@@ -24,10 +24,19 @@ impl Applier {
         failure: Failure,
         outputs: &mut Vec<Output>,
     ) {
-        if self.rehearsal_failed(&transaction, &failure) {
-            return self.undo(now, *transaction, outputs);
-        }
         match failure {
+            Failure::Error { code, message, .. }
+                if transaction.was_executing(steps) && transaction.was_applying() =>
+            {
+                if is_result(&code) {
+                    let reason = format!(
+                        "the changes of a write do not fit this database: {message} ({code}); repair it or \
+                         replace it with a copy (docs/sequeld/divergence.md#rows)"
+                    );
+                    return self.diverge(now, *transaction, reason, outputs);
+                }
+                self.fail_as_fault(now, *transaction, format!("{message} ({code})"), outputs);
+            }
             Failure::Error { code, .. }
                 if may_depend_on_earlier_request(&code) && transaction.has_several_batches() =>
             {

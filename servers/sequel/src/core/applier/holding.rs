@@ -1,73 +1,44 @@
-//! A turn of this server's client, from its grant to its decision.
+//! A turn of this server, from its beginning to its commit.
 //!
-//! The server *rehearses* the script before it proposes to commit: it executes it up to the commit, and compares the
-//! results with those that the client has seen. So a script that fails or is not deterministic costs only its own
-//! transaction, and never reaches the other servers.
+//! A client's session writes in it, or the applier does (`executing`). The writer keeps its transaction open while its
+//! changes are proposed, and commits once they are the decision. If it cannot, the applier applies the decision as
+//! any other server does.
 
 use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
 use super::{Applier, State};
-use crate::core::errors::is_result;
-use crate::core::outcomes::{REPEATED, describe_statement};
-use crate::core::request::{Batch, Request};
+use crate::core::changes::Changes;
+use crate::core::request::Batch;
 use crate::core::sequencer::Sequencer;
 use crate::core::transaction::Transaction;
-use crate::core::turn::{Decision, Digest, Grant, TurnScript};
-use crate::core::{Answer, Failure, Output, Reply, Ticket};
-use crate::wire::Message;
+use crate::core::turn::{Decision, Grant};
+use crate::core::writes::{Write, is_batch};
+use crate::core::{Answer, Output, Progress, Reply, Ticket};
 
-/// A rehearsal may take twice as long as the session has held the turn, and this much more, in microseconds.
-const REHEARSAL_MARGIN: i64 = 15_000_000;
+/// How long a session may take for its commit, in microseconds. Then the applier evicts it.
+const COMMIT_TIMEOUT: i64 = 5_000_000;
 
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) position: u64,
-    ticket: Ticket,
-    phase: Phase,
+    pub(super) ticket: Ticket,
+    pub(super) phase: Phase,
+    /// Whether a session has the transaction, so that the applier leaves the database alone.
+    pub(super) has_session: bool,
+    /// The writes that the applier executes in it, and then their results.
+    pub(super) writes: Vec<Write>,
+    pub(super) replies: Vec<Reply>,
 }
 
-#[derive(Debug)]
-enum Phase {
-    /// The session has been writing since this time, and the applier leaves the database to it.
-    Granted(i64),
-    Filled {
-        request: Arc<Request>,
-        results: Vec<Option<Digest>>,
-        /// The sequences to set back; `None` once a rehearsal has begun.
-        sequences: Option<Vec<u32>>,
-        deadline: i64,
-    },
-    /// The rehearsal has failed, and the client gets this answer.
-    Failed(Answer),
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Phase {
+    Writing,
     /// From now on, only ZooKeeper knows whether the transaction commits.
     Proposed,
-}
-
-/// What becomes of a rehearsed transaction.
-pub(super) enum Rehearsal {
-    Commits,
-    Undecided,
-    Aborts,
-}
-
-impl Held {
-    pub(super) const fn is_granted(&self) -> bool {
-        matches!(self.phase, Phase::Granted(_))
-    }
-
-    pub(super) const fn is_filled(&self) -> bool {
-        matches!(self.phase, Phase::Filled { .. })
-    }
-
-    fn is_proposed(&self) -> bool {
-        mutant!(ProposedTurnAbandoned => false, else matches!(self.phase, Phase::Proposed))
-    }
-}
-
-fn failure(error: &Message) -> Answer {
-    Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] })
+    /// It has been the decision since this time.
+    Decided(i64),
 }
 
 fn aborted(reason: &str) -> Answer {
@@ -75,30 +46,57 @@ fn aborted(reason: &str) -> Answer {
 }
 
 impl Applier {
-    /// Grants the next turn, if the database has the committed state and no transaction.
+    /// Begins the next turn, if the database has the committed state and no transaction.
     pub(super) fn grant(&mut self, now: i64, ticket: Ticket, batch: &Batch, outputs: &mut Vec<Output>) {
-        let position = self.progress.position;
-        let is_dirty = mutant!(GrantsBeforeRestore => false, else self.restore);
-        if matches!(self.state, State::Idle) && !is_dirty && !self.holds(position) {
-            self.turns.held = Some(Held { position, ticket, phase: Phase::Granted(now) });
-            self.restore = true;
-            outputs.push(Output::Grant(ticket, Grant { fence: self.progress.time, seed: batch.seed }));
+        let (position, has_session) = (self.progress.position, !is_batch(ticket));
+        // Only the applier restores sequences, and syncs.
+        let is_dirty = mutant!(GrantsBeforeRestore => false, else self.restore) || self.must_sync(now);
+        if !matches!(self.state, State::Idle) || self.holds(position) || has_session && is_dirty {
+            return;
+        }
+        let (writes, replies) = (Vec::new(), Vec::new());
+        self.turns.held =
+            Some(Held { position, ticket, phase: Phase::Writing, has_session, writes, replies });
+        self.writes.spend(ticket);
+        if has_session {
+            (self.restore, self.granted_fence) = (true, self.progress.time);
+            let grant = Grant {
+                fence: self.progress.time,
+                previous: self.stored,
+                progress: self.progress_after(batch),
+                for_older_servers: self.has_older_servers,
+            };
+            outputs.push(Output::Grant(ticket, grant));
         }
     }
 
-    /// Handles the end of a session's transaction.
-    pub(in crate::core) fn fill(&mut self, now: i64, ticket: Ticket, script: TurnScript) {
-        if let Some(held) = self.turns.held.as_mut().filter(|held| held.ticket == ticket)
-            && let Phase::Granted(since) = held.phase
-        {
-            let TurnScript { request, results, sequences } = script;
-            let deadline = now + 2 * (now - since) + REHEARSAL_MARGIN;
-            held.phase =
-                Phase::Filled { request: Arc::new(request), results, sequences: Some(sequences), deadline };
+    /// The progress after the turn at this server's position.
+    fn progress_after(&self, batch: &Batch) -> Progress {
+        let Progress { position, time, .. } = self.progress;
+        let mut senders = self.unstored.clone();
+        senders.insert(batch.sender, batch.number);
+        Progress { position: position + 1, time: batch.time.max(time + 1), senders }
+    }
+
+    /// Proposes the changes of a session. `is_open` says whether the session waits to commit them.
+    pub(in crate::core) fn fill(&mut self, ticket: Ticket, changes: Changes, is_open: bool) {
+        let writes =
+            |held: &&mut Held| held.ticket == ticket && held.phase == Phase::Writing && held.has_session;
+        if let Some(held) = self.turns.held.as_mut().filter(writes) {
+            held.has_session = is_open;
+            self.propose(changes);
         }
     }
 
-    /// Handles a session that gives up its turn, granted or not.
+    pub(super) fn propose(&mut self, Changes { request, record }: Changes) {
+        let Some(held) = &mut self.turns.held else { return };
+        held.phase = Phase::Proposed;
+        let (position, decision) = (held.position, Decision::Commit(Arc::new(request)));
+        self.turns.propose(position, decision.clone(), record);
+        mutant!(CommitsBeforeDecision => drop(self.turns.decisions.insert(position, decision)));
+    }
+
+    /// Handles a client that gives up its write or its turn, at any step.
     pub(in crate::core) fn withdraw(
         &mut self,
         ticket: Ticket,
@@ -106,124 +104,90 @@ impl Applier {
         outputs: &mut Vec<Output>,
     ) {
         let answer = aborted("its session has given up the turn");
-        match &self.turns.held {
-            Some(held) if held.ticket == ticket && held.is_proposed() => {}
-            Some(held) if held.ticket == ticket => self.abandon(answer, sequencer, outputs),
+        if let Some(held) = self.turns.held.as_mut().filter(|held| held.ticket == ticket) {
+            // The applier ends the turn, with the numbers that the session has drawn or with its proposal.
+            held.has_session = false;
+            if mutant!(ProposedTurnAbandoned => true, else held.phase == Phase::Writing) {
+                sequencer.withdraw(ticket, answer, outputs);
+            }
+        } else if !self.cancel(ticket, outputs) {
             // The other servers need not wait until this one reaches the turn.
-            _ => sequencer.withdraw(ticket, answer, outputs).into_iter().for_each(|at| self.turns.abort(at)),
+            sequencer.withdraw(ticket, answer, outputs).into_iter().for_each(|at| self.turns.abort(at));
         }
     }
 
-    /// Ends the held turn if it can no longer commit.
+    /// Follows the decision of the held turn, and ends a turn that can no longer commit.
     pub(super) fn supervise(&mut self, now: i64, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
-        let Some(held) = &self.turns.held else { return };
-        let answer = match &held.phase {
-            _ if self.turns.decisions.get(&held.position) == Some(&Decision::Abort) => aborted(
-                "its turn was ended because this server did not respond, or ZooKeeper refused its writes",
-            ),
-            _ if held.is_proposed() => return,
-            _ if !self.is_open() => aborted("this server has lost the connection to its database"),
-            Phase::Failed(answer) => answer.clone(),
-            Phase::Filled { deadline, .. } if now >= *deadline => {
-                outputs.push(Output::Interrupt);
-                aborted("its writes took too long when they were executed again for the commit")
+        let is_open = self.is_open();
+        let Some(held) = &mut self.turns.held else { return };
+        let decision = self.turns.decisions.get(&held.position);
+        let is_aborted = decision == Some(&Decision::Abort)
+            && mutant!(AbortIgnored => held.phase == Phase::Writing, else true);
+        match held.phase {
+            _ if is_aborted => {
+                let reason =
+                    "its turn was ended because this server did not respond, or ZooKeeper refused its writes";
+                self.abandon(aborted(reason), sequencer, outputs);
             }
-            Phase::Granted(_) | Phase::Filled { .. } | Phase::Proposed => return,
-        };
-        self.abandon(answer, sequencer, outputs);
+            Phase::Writing if !is_open => {
+                self.abandon(
+                    aborted("this server has lost the connection to its database"),
+                    sequencer,
+                    outputs,
+                );
+            }
+            Phase::Proposed if decision.is_some() => {
+                held.phase = Phase::Decided(now);
+                held.has_session &= is_open;
+                outputs.extend(held.has_session.then_some(Output::Commit(held.ticket)));
+            }
+            Phase::Proposed => held.has_session &= is_open,
+            Phase::Decided(since) => held.has_session &= is_open && now - since < COMMIT_TIMEOUT,
+            Phase::Writing => {}
+        }
     }
 
-    fn abandon(&mut self, answer: Answer, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
-        if let Some(Held { position, ticket, .. }) = self.turns.held.take() {
+    pub(super) fn abandon(&mut self, answer: Answer, sequencer: &mut Sequencer, outputs: &mut Vec<Output>) {
+        if let Some(Held { position, ticket, writes, .. }) = self.turns.held.take() {
             sequencer.withdraw(ticket, answer, outputs);
+            self.writes.put_back(writes, outputs);
             self.turns.abort(position);
         }
     }
 
-    /// Makes this transaction the rehearsal of the held turn, if that is filled, and returns its request.
-    pub(super) fn rehearse(&mut self, position: u64, transaction: &mut Transaction) -> Option<Arc<Request>> {
-        let held = self.turns.held.as_mut().filter(|held| held.position == position)?;
-        let Phase::Filled { request, sequences, .. } = &mut held.phase else { return None };
-        transaction.is_rehearsal = true;
-        // Restoring all sequences would take time in proportion to the schema.
-        if let Some(sequences) = sequences.take() {
-            self.restore = false;
-            transaction.set_back = mutant!(TurnAdvancesSequences => Vec::new(), else sequences);
-        }
-        Some(Arc::clone(request))
-    }
-
-    /// Handles a failed step of a rehearsal. Returns whether that has ended the turn.
-    pub(super) fn rehearsal_failed(&mut self, transaction: &Transaction, failure: &Failure) -> bool {
-        let Failure::Error { code, message, reply } = failure else { return false };
-        if !transaction.is_rehearsal || transaction.is_finishing() {
-            return false;
-        }
-        if let Some(held) = self.turns.held.as_mut().filter(|held| held.is_filled()) {
-            held.phase = Phase::Failed(match reply.frames.last() {
-                Some(error) if is_result(code) => {
-                    Answer::Reply(Reply { failed: true, frames: vec![error.clone()] })
-                }
-                _ => aborted(&format!("its writes failed when they were executed again: {message} ({code})")),
-            });
-        }
-        true
-    }
-
-    /// Proposes to commit a rehearsed transaction if it has reproduced the results, and tells what has become of it.
-    pub(super) fn judge(&mut self, transaction: &Transaction) -> Rehearsal {
-        let position = self.progress.position;
-        match self.turns.decisions.get(&position) {
-            Some(Decision::Commit(_)) => return Rehearsal::Commits,
-            Some(Decision::Abort) if mutant!(AbortIgnored => true, else false) => {
-                let record = transaction.executed().iter().flat_map(|batch| batch.record()).collect();
-                self.records.found(position, record);
-                return Rehearsal::Commits;
-            }
-            Some(Decision::Abort) => return Rehearsal::Aborts,
-            None => {}
-        }
-        let Some(held) = &mut self.turns.held else { return Rehearsal::Aborts };
-        let Phase::Filled { request, results, .. } = &held.phase else { return Rehearsal::Undecided };
-        let record: Vec<String> = transaction.executed().iter().flat_map(|batch| batch.record()).collect();
-        let error = if record == [REPEATED] {
-            Some(executed_before())
-        } else {
-            mutant!(ResultsNotReproduced => None, else difference(request, results, transaction.first_reply()))
+    /// Passes a turn whose session has committed it.
+    pub(in crate::core) fn session_committed(
+        &mut self,
+        now: i64,
+        ticket: Ticket,
+        sequencer: &mut Sequencer,
+        outputs: &mut Vec<Output>,
+    ) {
+        let commits = |held: &Held| {
+            held.ticket == ticket && held.has_session && matches!(held.phase, Phase::Decided(_))
         };
-        if let Some(error) = error {
-            held.phase = Phase::Failed(failure(&error));
-            return Rehearsal::Aborts;
+        if self.turns.held.as_ref().is_some_and(commits)
+            && let Some(entry) = self.queue.pop_front()
+            && let Some(batch) = &entry.batch
+        {
+            let mut transaction = Transaction::new(self.progress_after(batch), false, false);
+            transaction.entries.push((entry, true));
+            self.committed(now, transaction, sequencer, outputs);
         }
-        let decision = Decision::Commit(Arc::clone(request));
-        held.phase = Phase::Proposed;
-        mutant!(CommitsBeforeDecision => {
-            self.records.found(position, record.clone());
-            self.turns.propose(position, decision.clone(), Some(record.clone()));
-            self.turns.decisions.insert(position, decision.clone());
-        });
-        self.turns.propose(position, decision, Some(record));
-        Rehearsal::Undecided
     }
-}
 
-/// The error for a transaction whose `sequel.request` is known.
-fn executed_before() -> Message {
-    Message::error("42710", "a write with this sequel.request was executed before")
-}
-
-/// The error for the first statement whose result differs from the one that the client has seen.
-fn difference(request: &Request, seen: &[Option<Digest>], reply: Option<&Reply>) -> Option<Message> {
-    let results = reply.map_or(&[][..], |reply| &reply.frames);
-    let differs = |(at, seen): (usize, &Option<Digest>)| {
-        seen.is_some_and(|seen| !results.get(at).is_some_and(|result| seen.matches(result)))
-    };
-    let statement = request.statements().get(seen.iter().enumerate().position(differs)?)?;
-    let message = format!(
-        "the transaction is rolled back, because a write had another result when it was executed again: {}",
-        describe_statement(&statement.sql)
-    );
-    Some(Message::error("40001", message).hint(
-        "Writes have to be deterministic, and may return up to 64 MiB: see docs/sequeld/determinism.md.",
-    ))
+    /// Answers the writes of a turn that the database has passed.
+    pub(super) fn pass_held(&mut self, outputs: &mut Vec<Output>) {
+        let Some(held) = self.turns.held.take_if(|held| held.position < self.progress.position) else {
+            return;
+        };
+        if !matches!(held.phase, Phase::Decided(_)) {
+            // Only a database that was replaced meanwhile passes an undecided turn.
+            let unknown = Answer::Unknown("the database was replaced".to_owned());
+            return outputs
+                .extend(held.writes.iter().map(|write| Output::Answer(write.ticket, unknown.clone())));
+        }
+        let answers = held.writes.iter().zip(held.replies);
+        outputs.extend(answers.map(|(write, reply)| Output::Answer(write.ticket, Answer::Reply(reply))));
+    }
 }

@@ -4,9 +4,10 @@
 //! database that lost commits in a crash or that another server writes to. So nothing is executed twice or
 //! skipped.
 //!
-//! `failures` handles failed steps, `overdue` long-running writes, `turns` and `holding` the transactions that
-//! clients hold open, and `verification` decides when a transaction may commit.
+//! `failures` handles failed steps, `overdue` long-running writes, `turns` the turns of all servers, `holding` and
+//! `executing` those of this one, and `verification` decides when a write of 0.3.0 may commit.
 
+mod executing;
 mod failures;
 mod holding;
 mod overdue;
@@ -21,9 +22,9 @@ use super::outcomes::Records;
 use super::reader::Entry;
 use super::sequencer::Sequencer;
 use super::transaction::Transaction;
+use super::writes::Writes;
 use super::{Answer, Failure, Hold, Moment, Outcome, Output, Progress, Reply};
 use crate::core::request::{Batch, MAX_REQUESTS};
-use holding::Held;
 use turns::Turns;
 
 /// The capacity of the apply queue. Further entries wait in the reader, which applies backpressure.
@@ -57,9 +58,9 @@ pub(super) struct Applier {
     synced_at: i64,
     /// Whether sequences may have advanced without a commit.
     restore: bool,
-    /// The logical time at which the database was opened. Until it advances, a session that was granted a turn
-    /// earlier, even by another process, passes its fence, although that turn may not have been read yet.
-    opened_fence: i64,
+    /// The logical time of the last grant, or of the opening, before which another process may have granted a turn.
+    /// Until the time advances, the session of that turn passes its fence.
+    granted_fence: i64,
     /// The number of further transactions that have savepoints.
     savepoint_transactions: u32,
     /// The transaction whose commit is in doubt.
@@ -78,6 +79,9 @@ pub(super) struct Applier {
     is_stale: bool,
     pub(super) records: Records,
     pub(super) turns: Turns,
+    pub(super) writes: Writes,
+    /// Whether a server of 0.3.0 has to apply the changes of this one.
+    pub(super) has_older_servers: bool,
     /// The position of a batch whose local outcome differs from the recorded one.
     diverged: Option<u64>,
 }
@@ -96,7 +100,7 @@ enum State {
         code: String,
         reply: Reply,
     },
-    /// A transaction is ready to commit, and has been waiting for its records since this time.
+    /// A transaction is ready to commit, and has been waiting for its records or its decision since this time.
     Verifying {
         transaction: Box<Transaction>,
         since: i64,
@@ -174,7 +178,7 @@ impl Applier {
         // The response to the commit that passed it may have been lost.
         self.diverged = self.diverged.filter(|position| progress.position <= *position);
         self.stored = progress.position;
-        self.opened_fence = progress.time;
+        self.granted_fence = progress.time;
         self.progress = progress;
         self.unstored.clear();
         self.queue.clear();
@@ -201,6 +205,7 @@ impl Applier {
     /// Handles timers: opens the database, ends a backoff or interrupts a transaction.
     pub(super) fn wake(&mut self, now: i64, outputs: &mut Vec<Output>) {
         self.interrupt(now, outputs);
+        self.interrupt_writes(now, outputs);
         if self.is_stale && self.is_idle() {
             self.state = State::Closed(now);
         }
@@ -249,17 +254,21 @@ impl Applier {
         any
     }
 
+    /// Whether a commit has to be synced now.
+    fn must_sync(&self, now: i64) -> bool {
+        // A stuck server needs a commit to recover, but forms no new batches, and the log may be empty.
+        let is_stuck = mutant!(StuckOnEmptyLog => false, else self.is_stuck());
+        now - self.synced_at >= SYNC_AFTER && (self.durable < self.progress.position || is_stuck)
+    }
+
     /// Begins a transaction if there is work.
     pub(super) fn begin(&mut self, now: i64, sequencer: &Sequencer, outputs: &mut Vec<Output>) {
         let durable = now - self.synced_at >= SYNC_AFTER;
-        // A stuck server needs a commit to recover, but forms no new batches, and the log may be empty.
-        let is_stuck = mutant!(StuckOnEmptyLog => false, else self.is_stuck());
-        let must_sync = durable && (self.durable < self.progress.position || is_stuck);
         let has_requests = !self.queue.is_empty() && !self.is_blocked_by_turn();
         if !matches!(self.state, State::Idle)
-            || !(has_requests || must_sync || self.must_restore())
+            || !(has_requests || self.must_sync(now) || self.must_restore())
             || self.holds(self.progress.position)
-            || self.turns.held.as_ref().is_some_and(Held::is_granted)
+            || self.turns.held.as_ref().is_some_and(|held| held.has_session)
             // Without ZooKeeper, a write could not commit.
             || (has_requests && !sequencer.is_connected())
         {
@@ -279,7 +288,7 @@ impl Applier {
             self.savepoint_transactions > 0,
         );
         // A session whose turn was withdrawn or forgotten can still draw numbers, which this commit must not store.
-        self.restore |= self.undecided_turn().is_some() || time == self.opened_fence;
+        self.restore |= mutant!(AbortedSessionSurvives => false, else time == self.granted_fence);
         let most = if self.stored < self.isolate_until.max(self.slow_until) { 1 } else { MAX_REQUESTS };
         while let Some(entry) = self.queue.front().filter(|entry| !self.holds(entry.position)).cloned() {
             let batch = entry.batch.as_ref().filter(|batch| {
@@ -288,7 +297,7 @@ impl Applier {
             });
             let mut alone = false;
             if let Some(batch) = batch {
-                alone = batch.requests.iter().any(|request| request.needs_own_transaction());
+                alone = self.needs_own_transaction(batch, entry.position);
                 let requests = transaction.requests();
                 if requests > 0 && (requests + batch.requests.len() > most || alone) {
                     break;
@@ -351,6 +360,9 @@ impl Applier {
                         self.state = State::Verifying { transaction, since: now }
                     }
                     None => self.send_steps(transaction, outputs),
+                    Some(failure) if transaction.own_turn.is_some() && !transaction.is_finishing() => {
+                        self.write_failed(now, transaction, outcome.steps, failure, sequencer, outputs);
+                    }
                     Some(failure) => self.failed(now, transaction, outcome.steps, failure, outputs),
                 }
             }

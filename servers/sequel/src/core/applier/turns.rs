@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
+use super::Applier;
 use super::holding::Held;
-use super::{Applier, State};
 use crate::core::outcomes::Record;
 use crate::core::reader::Entry;
 use crate::core::request::{Batch, Request, Work};
 use crate::core::sequencer::Sequencer;
 use crate::core::transaction::Transaction;
-use crate::core::turn::{Decision, Holder, OpenTurn};
+use crate::core::turn::{BATCH, Decision, Holder, OpenTurn, SKIPS};
 use crate::core::{Moment, Output};
 
 /// After waiting this long at a turn, in microseconds, a server checks on its holder, and again at this interval.
@@ -21,6 +21,9 @@ const INQUIRE_EVERY: i64 = 500_000;
 
 /// How long a running server may take to reach its turn after this one has.
 const ARRIVAL_TIMEOUT: i64 = 5_000_000;
+
+/// The same for a turn of writes in autocommit, which their server repeats unnoticed.
+const BATCH_ARRIVAL_TIMEOUT: i64 = 2_000_000;
 
 /// A server is too far behind to take a turn if others have executed this many batches that it has not.
 const MAX_LAG: usize = 32;
@@ -91,7 +94,6 @@ impl Turns {
         self.decisions.retain(|turn, _| *turn >= position);
         self.reading.retain(|turn| *turn >= position);
         self.proposals.retain(|turn, _| *turn >= position);
-        self.held.take_if(|held| held.position < position);
         self.wait.take_if(|wait| wait.position != position || self.decisions.contains_key(&position));
     }
 }
@@ -119,27 +121,22 @@ impl Applier {
         })
     }
 
-    pub(in crate::core) fn last_turn(&self) -> Option<u64> {
-        let is_undecided = |Entry { position, batch }: &&Entry| {
-            batch.as_ref().is_some_and(|batch| batch.turn().is_some())
-                && !self.turns.decisions.contains_key(position)
-        };
-        self.queue.iter().rfind(is_undecided).map(|entry| entry.position)
-    }
-
     /// No client waits for an aborted turn or an audit. Anything may follow a full queue.
     pub(in crate::core) fn is_turn_contended(&self) -> bool {
         let waits = |Entry { position, batch }: &Entry| {
             let mut requests = batch.iter().flat_map(|batch| &batch.requests);
             !self.turns.decisions.contains_key(position)
-                && requests.any(|request| request.work != Work::Audit)
+                && requests.any(|request| match &request.work {
+                    Work::Turn(client) => !client.ends_with(SKIPS),
+                    work => *work != Work::Audit,
+                })
         };
         self.turns.held.is_some() && (!self.has_capacity() || self.queue.iter().skip(1).any(waits))
     }
 
     /// Whether all other servers would have to wait for this one to catch up, if it took a turn.
     pub(in crate::core) fn lags(&self) -> bool {
-        self.records.count() > MAX_LAG
+        self.records.count().max(self.turns.decisions.len()) > MAX_LAG
     }
 
     /// Grants, watches or aborts the next turn, and sends the proposals that are due.
@@ -150,8 +147,10 @@ impl Applier {
         outputs: &mut Vec<Output>,
     ) {
         let position = self.progress.position;
+        self.pass_held(outputs);
         self.turns.advance(position);
         self.supervise(now, sequencer, outputs);
+        self.verify(now, sequencer, outputs);
         if let Some(batch) = self.undecided_turn().filter(|_| self.is_open()).cloned() {
             if sequencer.is_local(&batch) && self.turns.held.is_none() {
                 match sequencer.ticket(&batch) {
@@ -186,6 +185,7 @@ impl Applier {
         let Some(wait) = self.turns.wait.as_ref().filter(|wait| wait.position == position) else { return };
         let has_failed = match holder {
             Holder::Gone => mutant!(DeadHolderAwaited => false, else true),
+            Holder::Behind if wait.batch.turn() == Some(BATCH) => now - wait.since >= BATCH_ARRIVAL_TIMEOUT,
             Holder::Behind => now - wait.since >= ARRIVAL_TIMEOUT,
             Holder::Active => false,
         };
@@ -212,35 +212,39 @@ impl Applier {
 
     /// Whether the next entry is a turn that has nothing to execute yet.
     pub(super) fn is_blocked_by_turn(&self) -> bool {
-        self.undecided_turn().is_some() && !self.turns.held.as_ref().is_some_and(Held::is_filled)
+        self.undecided_turn().is_some() && !self.must_execute()
     }
 
     /// Whether a transaction without requests has to restore the sequences, so that a turn can be granted.
     pub(super) fn must_restore(&self) -> bool {
-        self.restore && self.undecided_turn().is_some() && matches!(self.state, State::Idle)
+        self.restore && self.turns.held.is_none() && self.undecided_turn().is_some()
+    }
+
+    /// Whether a batch cannot share a transaction.
+    pub(super) fn needs_own_transaction(&self, batch: &Batch, position: u64) -> bool {
+        match self.turns.decisions.get(&position).filter(|_| batch.turn().is_some()) {
+            Some(Decision::Commit(request)) => request.needs_own_transaction(),
+            _ => batch.requests.iter().any(|request| request.needs_own_transaction()),
+        }
     }
 
     /// Adds the request of a turn to an empty transaction. Returns false if there is none yet.
     pub(super) fn add_turn(&mut self, batch: &Batch, position: u64, transaction: &mut Transaction) -> bool {
-        let request = match self.turns.decisions.get(&position) {
-            Some(Decision::Commit(request)) => Arc::clone(request),
-            Some(Decision::Abort) => {
-                // The session may still be running, also if an earlier process of this server has opened it.
-                self.restore = mutant!(AbortedSessionSurvives => false, else true);
-                transaction.is_aborted_turn = true;
-                Arc::new(Request::barrier())
-            }
-            None => match self.rehearse(position, transaction) {
-                Some(request) => request,
-                None => return false,
-            },
-        };
         // An aborted turn advances the time too, which fences off its session.
-        let time = batch.time.max(transaction.end.time + 1);
-        transaction.end.time = time;
+        let moment = Moment { position, time: batch.time.max(transaction.end.time + 1), seed: batch.seed };
+        match self.turns.decisions.get(&position) {
+            Some(Decision::Commit(request)) => transaction.add(request, moment, false),
+            Some(Decision::Abort) => {
+                transaction.is_aborted_turn = true;
+                transaction.add(&Arc::new(Request::barrier()), moment, false);
+            }
+            None if position == self.progress.position && self.must_execute() => {
+                self.take_writes(moment, transaction);
+            }
+            None => return false,
+        }
+        transaction.end.time = moment.time;
         transaction.end.senders.insert(batch.sender, batch.number);
-        let is_wanted = self.turns.held.as_ref().is_some_and(|held| held.position == position);
-        transaction.add(&request, Moment { position, time, seed: batch.seed }, is_wanted);
         true
     }
 }

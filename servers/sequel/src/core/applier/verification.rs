@@ -2,7 +2,6 @@
 
 use quorumkv_mutants::mutant;
 
-use super::holding::Rehearsal;
 use super::{Applier, FAILURES_UNTIL_STUCK, State};
 use crate::core::Output;
 use crate::core::outcomes::Check;
@@ -26,9 +25,11 @@ impl Applier {
             && Self::is_next(self.progress.senders.get(&batch.sender), batch)
             && batch.has_writes()
         {
-            self.records.fetch(entry.position, outputs);
             if batch.turn().is_some() {
                 self.turns.fetch(entry.position, outputs);
+            }
+            if batch.turn().is_none() || self.has_older_servers {
+                self.records.fetch(entry.position, outputs);
             }
         }
     }
@@ -39,14 +40,8 @@ impl Applier {
             State::Verifying { transaction, since } => (transaction, since),
             state => return self.state = state,
         };
-        match transaction.is_rehearsal.then(|| self.judge(&transaction)) {
-            Some(Rehearsal::Aborts) => return self.undo(now, *transaction, outputs),
-            // A large script takes long to store, so only a lost connection ends the wait.
-            Some(Rehearsal::Undecided) if sequencer.is_connected() || now - since < RECORD_TIMEOUT => {
-                return self.state = State::Verifying { transaction, since };
-            }
-            Some(Rehearsal::Undecided) => return self.undo(now, *transaction, outputs),
-            Some(Rehearsal::Commits) | None => {}
+        if transaction.own_turn.is_some() {
+            return self.await_decision(now, since, transaction, sequencer, outputs);
         }
         let check = if mutant!(ReplayIgnoresOutcomes => self.queue.len() > 8, else false) {
             Check::Matches
@@ -91,14 +86,20 @@ impl Applier {
         }
     }
 
-    fn diverge(&mut self, now: i64, transaction: Transaction, reason: String, outputs: &mut Vec<Output>) {
+    pub(super) fn diverge(
+        &mut self,
+        now: i64,
+        transaction: Transaction,
+        reason: String,
+        outputs: &mut Vec<Output>,
+    ) {
         if transaction.has_several_batches() {
             // The batches before the write are committed first, so that the server stops at its position.
             self.isolate_until = transaction.end.position;
             return self.undo(now, transaction, outputs);
         }
         self.failures = self.failures.max(FAILURES_UNTIL_STUCK - 1);
-        self.diverged = transaction.executed().first().map(|batch| batch.position);
+        self.diverged = transaction.first_position();
         self.fail_as_fault(now, transaction, reason, outputs);
     }
 }

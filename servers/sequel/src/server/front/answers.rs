@@ -45,7 +45,7 @@ pub(super) fn repetition_failed(error: &Frame) -> Message {
 /// The error for a call that is neither ordered nor safe to try as a read.
 pub(super) fn hidden_write() -> Message {
     Message::error("0A000", "this calls a function whose write or notification would be lost here")
-        .hint("Call it with autocommit. If it catches all errors, create it again through sequeld.")
+        .hint("Call it with autocommit, as a user that may write.")
 }
 
 /// The error for a write that its own message rolls back.
@@ -94,7 +94,7 @@ pub(super) fn refusal(answer: Answer) -> Message {
 pub(super) fn failed_barrier(answer: Answer) -> Message {
     refusal(Answer::NotOrdered(match answer {
         Answer::Unknown(reason) | Answer::NotOrdered(reason) => {
-            format!("the barrier of sequel.reads = 'sync' failed: {reason}")
+            format!("the wait for earlier writes failed: {reason}")
         }
         Answer::ResultLost | Answer::Reply(_) => "the database has restarted".to_owned(),
     }))
@@ -103,10 +103,4 @@ pub(super) fn failed_barrier(answer: Answer) -> Message {
 /// Whether the database closes the connection after this message.
 pub(super) fn is_fatal(message: &Frame) -> bool {
     message.tag() == b'E' && error_field(message.body(), b'V') == Some("FATAL")
-}
-
-/// Whether these frames contain only notices.
-pub(super) fn is_notices(frames: &[u8]) -> bool {
-    let mut frames = BytesMut::from(frames);
-    std::iter::from_fn(|| Frame::take(&mut frames).ok().flatten()).all(|frame| frame.tag() == b'N')
 }

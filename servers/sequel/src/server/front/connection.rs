@@ -22,7 +22,9 @@ use super::session::Session;
 use super::startup::{self, Startup, StartupError, reject};
 use super::turns::TurnLimits;
 use crate::server::{Locks, Orderer};
-use crate::storage::postgres::{Budget, CatalogCache, Connected, LockMonitor, Postmaster};
+use crate::storage::postgres::{
+    Budget, CAPTURES, CatalogCache, Connected, LockMonitor, Overhearer, Postmaster,
+};
 use crate::wire::{Body, Message};
 
 /// How long a client may take to log in.
@@ -56,14 +58,14 @@ pub struct Front {
     pub permits: Arc<Semaphore>,
     /// The sessions whose queries can be cancelled.
     pub cancels: Cancels,
-    /// Whether warnings about writes become errors, unless a session overrides it.
-    pub strict: bool,
     /// The default time limits of turns; `None` if open transactions may only read.
     pub turn_limits: Option<TurnLimits>,
     /// The cost limit for writes.
     pub budget: Option<Budget>,
-    /// The definitions of a PostgreSQL database, for warnings.
+    /// The definitions of a PostgreSQL database.
     pub catalog: Option<CatalogCache>,
+    /// The connection that learns the notifications of its sessions.
+    pub overhearer: Option<Overhearer>,
     /// The advisory locks of the cluster, and those of a PostgreSQL database.
     pub locks: Option<(Arc<Locks>, LockMonitor)>,
     /// Once cancelled, each session ends as soon as it is between transactions.
@@ -96,8 +98,7 @@ impl Front {
         };
         let _counted = self.security.count_connection(client.is_tls(), matches!(proof, Proof::Anonymous));
         let key = connected.greeting.iter().find(|frame| frame.tag() == b'K').cloned();
-        session.listener.process =
-            key.as_ref().and_then(|key| Body(key.body()).i32().ok()).unwrap_or_default();
+        session.process = key.as_ref().and_then(|key| Body(key.body()).i32().ok()).unwrap_or_default();
         let registration = key.as_ref().map(|key| self.cancels.register(key.body(), session.rights));
         let cancelled = registration.as_ref().map(Registration::cancelled).unwrap_or_default();
         let revoked = async {
@@ -159,7 +160,6 @@ impl Front {
         };
         let mut session = Session::new(self.backend.dialect());
         session.rights = self.readers.rights(&user);
-        session.settings.strict_by_default = self.strict;
         if session.rights == Rights::ReadWrite {
             session.settings.turn_limits = self.turn_limits;
             session.settings.default_turn_limits = self.turn_limits;
@@ -203,6 +203,7 @@ impl Front {
         if let Backend::Postgres(_) = backend {
             settings.push(("default_transaction_read_only".to_owned(), "on".to_owned()));
             settings.push((super::locks::CALLER.to_owned(), "ask".to_owned()));
+            settings.push((CAPTURES.to_owned(), "on".to_owned()));
         }
         let mut connected = backend.open(&settings).await?;
         if let Some(postmaster) = &self.postmaster {

@@ -7,10 +7,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::answers::{interactive_write, rolled_back};
-use super::effects::Route;
-use super::handover::Handover;
 use super::statements::{Bound, Edit, Prepared, Statements};
-use crate::sql::{Dialect, Kind, begins_with};
+use crate::sql::{Kind, begins_with};
 use crate::wire::{Body, Frame, Message, WireError, command_complete, empty, frame, put_text};
 
 /// The response to one client message.
@@ -74,21 +72,16 @@ pub(super) struct Group {
     pub(super) described: Vec<Option<Arc<Prepared>>>,
     /// Whether the group calls a function that hides its write from a read-only transaction, once that is known.
     pub(super) hides_write: Option<bool>,
-    pub(super) route: Route,
+    /// Whether only the client's own session can execute it.
+    pub(super) needs_session: bool,
+    /// Whether a write with its name was executed before, once that was looked up.
+    pub(super) is_known: Option<bool>,
     /// The statement of its last `Bind`, which a later group may execute.
     pub(super) last_bound: Option<Arc<Prepared>>,
     /// Whether the group has passed a read barrier.
     pub(super) is_synced: bool,
-    /// Whether the session has fetched the current catalog for it.
-    pub(super) has_catalog: bool,
     /// Whether the database was asked if its prepared statements still return the same columns.
     pub(super) is_revalidated: bool,
-    /// The indexes of the statements that reset settings, which the request rewrites.
-    pub(super) resets: Vec<usize>,
-    /// Whether the database was asked for the values of those.
-    pub(super) has_reset_values: bool,
-    /// The settings that its request may change for the session.
-    pub(super) handover: Option<Handover>,
 }
 
 impl Group {
@@ -112,14 +105,11 @@ impl Group {
             after: Vec::new(),
             described: Vec::new(),
             hides_write: None,
-            route: Route::Direct,
+            needs_session: false,
+            is_known: None,
             last_bound: None,
             is_synced: false,
-            has_catalog: false,
             is_revalidated: false,
-            resets: Vec::new(),
-            has_reset_values: false,
-            handover: None,
         }
     }
 
@@ -404,8 +394,8 @@ impl Group {
 
     /// Removes what is not part of a request: transaction control, since a request is a transaction itself,
     /// and session-level statements, which run in the client's own session afterwards.
-    pub(super) fn for_log(mut self, dialect: Dialect) -> Self {
-        let (mut tags, mut kept, mut repeated) = (Vec::new(), Vec::new(), 0);
+    pub(super) fn for_log(mut self) -> Self {
+        let (mut tags, mut kept) = (Vec::new(), Vec::new());
         for (at, bound) in std::mem::take(&mut self.executed).into_iter().enumerate() {
             let statement = &bound.statement;
             let (stays, is_for_session) = match statement.kind {
@@ -416,9 +406,7 @@ impl Group {
                         self.naming = Some(bound.clone());
                         (false, false)
                     }
-                    Some(_) => (false, !statement.is_local()),
-                    // SQLite has no settings that a request could need.
-                    None => (dialect == Dialect::Postgres && !statement.is_limit(), !statement.is_local()),
+                    _ => (false, !statement.is_local()),
                 },
                 _ => (true, false),
             };
@@ -427,8 +415,6 @@ impl Group {
             }
             if at >= self.repeated {
                 tags.push((!stays).then(|| done(&bound, self.simple)));
-            } else {
-                repeated += usize::from(stays);
             }
             if stays {
                 kept.push(bound);
@@ -440,7 +426,7 @@ impl Group {
                 *item = Item::Frames(frames);
             }
         }
-        (self.executed, self.repeated) = (kept, repeated);
+        (self.executed, self.repeated) = (kept, 0);
         self
     }
 }

@@ -5,6 +5,7 @@ mod answers;
 mod authentication;
 mod backend;
 mod cancels;
+mod committing;
 mod connection;
 #[cfg(test)]
 mod driver_tests;
@@ -13,14 +14,11 @@ mod functions;
 #[cfg(test)]
 mod fuzz;
 mod group;
-mod handover;
-mod listener;
 mod locks;
 mod open;
 mod ordering;
 mod pump;
 mod relay;
-mod resets;
 mod rights;
 #[cfg(test)]
 mod rights_tests;

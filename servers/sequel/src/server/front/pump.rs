@@ -17,10 +17,11 @@ use super::connection::{CLOSE_TIMEOUT, Front};
 use super::locks::{self, Agent, Job, WriteOutcome};
 use super::session::Session;
 use super::startup;
-use super::turns::{self, Command, Slot, TurnLimits};
+use super::turns::{self, Command, Slot};
 use super::waiting::cancellation;
-use crate::core::request::{Request, Work};
-use crate::core::{Answer, Reply};
+use crate::core::Answer;
+use crate::core::request::Request;
+use crate::core::turn::SKIPS;
 use crate::server::migration;
 use crate::storage::postgres::Connected;
 use crate::storage::stream;
@@ -45,15 +46,6 @@ impl Front {
             action: "write",
             succeeded: false,
         });
-    }
-
-    async fn order(&self, request: Request) -> Answer {
-        if let Some(budget) = &self.budget
-            && let Err(error) = budget.check(&request).await
-        {
-            return Answer::Reply(Reply { failed: true, frames: vec![error.bytes()] });
-        }
-        locks::explain_reply(self.orderer.order(request).await)
     }
 
     /// Relays messages until one side closes its connection.
@@ -151,7 +143,7 @@ impl Pump<'_> {
         loop {
             if let Some(agent) = self.agent {
                 self.job.follow(agent, self.session);
-                let limits = self.limits();
+                let limits = self.session.limits();
                 self.turn.limit(limits, agent.settle(self.session)).await??;
             }
             self.take_messages().await?;
@@ -177,25 +169,20 @@ impl Pump<'_> {
                 self.await_event().await?;
                 continue;
             };
-            let database = (&mut self.database, &mut self.answers);
-            let answer = match self.front.hold_back(self.session, database, self.cancelled).await? {
-                Some(refusal) => refusal,
-                None => self.order(request).await?,
-            };
+            let answer = self.order(request).await?;
             self.session.on_answer(answer);
         }
     }
 
     /// A barrier can wait for ZooKeeper for longer than the session's locks last. A write has to await its outcome.
-    async fn order(&mut self, request: Request) -> Result<Answer, Message> {
-        match self.agent.filter(|_| self.session.locks.holds_any && request.work == Work::Nothing) {
-            Some(agent) => agent.unless_lost(self.front.order(request)).await,
-            None => Ok(self.front.order(request).await),
-        }
-    }
-
-    fn limits(&self) -> TurnLimits {
-        self.session.settings.turn_limits.unwrap_or_default()
+    async fn order(&mut self, request: Request) -> Result<Answer, Stop> {
+        let agent = self.agent.filter(|_| self.session.locks.holds_any && request.is_barrier());
+        let database = (&mut self.database, &mut self.answers);
+        let ordered = self.front.order(self.session, database, self.cancelled, request);
+        Ok(locks::explain_reply(match agent {
+            Some(agent) => agent.unless_lost(ordered).await??,
+            None => ordered.await?,
+        }))
     }
 
     /// Passes the client's buffered messages to the session, as far as that is ready for them.
@@ -228,20 +215,20 @@ impl Pump<'_> {
             Command::Take => {
                 self.session.locks.last_write = None;
                 self.cancellation.set(self.cancelled.notified());
-                let client = [self.description, self.session.turn_purpose().suffix()].concat();
+                let client =
+                    [self.description, if self.session.locks.expected.skips { SKIPS } else { "" }].concat();
                 self.turn = Slot::take(&self.front.orderer, client, self.session.locks.expected);
             }
-            Command::Fill(script) => {
+            Command::Fill(filling) => {
                 if let Some(agent) = self.agent {
                     agent.before_commit(self.session).await?;
-                    let (limits, check) = (self.limits(), agent.check_bypassed(self.session, &script));
-                    if let Err(error) = self.turn.limit(limits, check).await? {
-                        self.turn = Slot::Empty;
-                        self.session.refuse_fill(&error);
-                        return Ok(());
-                    }
                 }
-                self.session.on_filled(self.turn.fill(&self.front.orderer, script).await);
+                let (turn, database) = (self.turn.release(), (&mut self.database, &mut self.answers));
+                match turn {
+                    // The future is large, and most sessions never need it.
+                    Some(turn) => Box::pin(self.front.commit(self.session, database, turn, *filling)).await?,
+                    None => self.session.on_not_committed(Answer::NotOrdered("it has no turn".to_owned())),
+                }
             }
             Command::Withdraw => self.turn = Slot::Empty,
         }
@@ -257,7 +244,7 @@ impl Pump<'_> {
         for _ in 0..session.take_denials() {
             front.audit_denial(client, session);
         }
-        let limits = session.settings.turn_limits.unwrap_or_default();
+        let limits = session.limits();
         tokio::select! {
             biased;
             sent = startup::send(client, &session.to_client) => sent?,
@@ -280,7 +267,7 @@ impl Pump<'_> {
         if let Some(agent) = self.agent {
             agent.before_statement(session);
         }
-        let limits = session.settings.turn_limits.unwrap_or_default();
+        let limits = session.limits();
         let has_output = database.write.has_pending(&session.to_database);
         let (awaits_client, awaits_turn) = (session.awaits_client(), session.awaits_turn());
         let (works_in_turn, may_drain) =
@@ -325,8 +312,9 @@ impl Pump<'_> {
             turns::Event::Refused(answer) => self.session.on_no_turn(answer),
             turns::Event::Tick => {
                 // The turn may be granted while the database hangs, and its timer would not start.
-                let limit =
-                    Some(self.limits().total).filter(|limit| !limit.is_zero()).unwrap_or(Duration::MAX);
+                let limit = Some(self.session.settings.turn_limits.unwrap_or_default().total)
+                    .filter(|limit| !limit.is_zero())
+                    .unwrap_or(Duration::MAX);
                 if let Slot::Waiting(_, queued) = &mut self.turn {
                     let database = (&mut self.database, &mut self.answers);
                     let check = timeout(limit, self.front.supervise(self.session, database, queued));
@@ -374,7 +362,7 @@ async fn next(
                 let tag = received[0];
                 // The length excludes the type byte.
                 let length = usize::try_from(length).map_err(io::Error::other)? + 1;
-                let limits = session.settings.turn_limits.unwrap_or_default();
+                let limits = session.limits();
                 tokio::select! {
                     skipped = skip(client, received, length) => skipped?,
                     _ = turn.event(limits, true), if turn.is_held() => return Err(io::ErrorKind::TimedOut.into()),

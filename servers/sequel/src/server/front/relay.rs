@@ -146,7 +146,7 @@ impl Session {
             }
         }
         if message.tag() == b'A' {
-            return self.listener.forward(message, &mut self.to_client);
+            return self.to_client.put_slice(message.bytes());
         }
         if message.tag() == b'S' {
             self.on_parameter(message);
@@ -195,10 +195,10 @@ impl Session {
         self.has_committed && matches!(code, "57P01" | "57P03")
     }
 
-    /// Whether the database runs the session-level statements of a write that is committed.
+    /// Whether the database finishes, for the session, a write that is committed in the log.
     pub(super) fn is_repeating(&self) -> bool {
         match &self.state {
-            State::Stepping(steps) => steps.is_repeating(),
+            State::Stepping(steps) => steps.is_committed(),
             state => matches!(state, State::Repeating(_)),
         }
     }

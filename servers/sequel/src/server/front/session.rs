@@ -11,9 +11,7 @@ use bytes::{BufMut, BytesMut};
 use tokio_util::sync::CancellationToken;
 
 use super::answers::{hidden_write, interactive_write, malformed_message, warning};
-use super::effects::Route;
 use super::group::{End, Group, query};
-use super::listener::Listener;
 use super::locks::SessionLocks;
 use super::open::{Open, SqliteState, Steps};
 use super::relay::Relay;
@@ -22,7 +20,7 @@ use super::settings::{Reads, Settings};
 use super::statements::{Bound, Statements};
 use super::turns::Command;
 use crate::core::request::Request;
-use crate::sql::{Catalog, Dialect, Kind, begins_with, transactions};
+use crate::sql::{Catalog, Dialect, Kind, transactions};
 use crate::wire::{Body, Frame, MAX_FRAME, Message, WireError, empty, ready};
 
 #[derive(Debug)]
@@ -35,7 +33,10 @@ pub(super) struct Session {
     denials: usize,
     pub(super) statements: Statements,
     pub(super) settings: Settings,
-    pub(super) listener: Listener,
+    /// The process id that the client was told.
+    pub(super) process: i32,
+    /// Whether it has created temporary objects.
+    pub(super) has_temporaries: bool,
     /// The catalog against which the last write was checked; `None` if the backend provides none.
     pub(super) catalog: Option<Arc<Catalog>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
@@ -70,6 +71,8 @@ pub(super) struct Session {
     pub(super) locks: SessionLocks,
     pub(super) sqlite: SqliteState,
     pub(super) turn_command: Option<Command>,
+    /// Whether its turn ends without another message of the client, and so has no time limit.
+    pub(super) is_turn_unlimited: bool,
     /// Whether the next transaction takes its turn before it reads.
     pub(super) takes_turn_early: bool,
     /// Whether the local session may have a `lastval()` from a turn, which a later write would not update.
@@ -94,10 +97,12 @@ pub(super) enum State {
     Querying(Group, Option<Frame>),
     /// Waiting for the catalog, to decide whether this group is a read.
     Classifying(Group),
-    /// Waiting for the catalog, to check this write.
-    AwaitingCatalog(Group),
-    /// Waiting for the log's answer.
-    Ordered(Group),
+    /// Waiting for the catalog, to check this write again after a change of definitions.
+    Reclassifying(Group, Request),
+    /// Waiting for the log's answer to this request.
+    Ordered(Group, Request),
+    /// Waiting to learn whether a write with this group's name was executed before.
+    LookingUp(Group),
     /// Waiting for a read barrier.
     Syncing(Group),
     /// The database runs the session-level statements, after the log has executed the rest.
@@ -115,7 +120,8 @@ impl Session {
             denials: 0,
             statements: Statements::new(dialect),
             settings: Settings::default(),
-            listener: Listener::default(),
+            process: 0,
+            has_temporaries: false,
             catalog: None,
             transaction: b'I',
             read_only: None,
@@ -136,6 +142,7 @@ impl Session {
             sqlite: SqliteState::default(),
             turn_command: None,
             takes_turn_early: false,
+            is_turn_unlimited: false,
             has_drawn: false,
             client: String::new(),
             ended: false,
@@ -300,10 +307,12 @@ impl Session {
         self.expect_locks(&group);
         if self.open.is_open() {
             self.step(group);
-        } else if must_sync && self.may_step(&group) && !self.skips_or_takes_turn(&group) {
+        } else if must_sync && self.may_step(&group) {
             self.order = Some(Request::barrier());
             self.state = State::Syncing(group);
-        } else if outside && self.may_step(&group) {
+        } else if outside && self.must_look_up(&group) {
+            self.look_up(group);
+        } else if outside && self.may_step(&group) && group.is_known != Some(true) {
             self.step(group);
         } else if let Some(message) = group.refusal().filter(|_| outside) {
             self.fail(&group, &message.bytes());
@@ -334,11 +343,10 @@ impl Session {
 
     /// Whether a group begins a transaction in which this session may take a turn.
     pub(super) fn may_step(&self, group: &Group) -> bool {
-        self.settings.turn_limits.is_some()
-            && (group.route != Route::Direct
-                || group.needs_block()
-                || self.needs_steps(group)
-                || self.locks_need_steps(group))
+        if self.settings.turn_limits.is_none() {
+            return group.needs_session && group.is_orderable() && self.rights == Rights::ReadWrite;
+        }
+        group.needs_session || group.needs_block() || self.needs_steps(group) || self.locks_need_steps(group)
     }
 
     /// Sends a group to the local database.
@@ -369,7 +377,6 @@ impl Session {
         let is_setting = matches!(bound.statement.kind, Kind::Setting | Kind::Session);
         if is_setting || bound.statement.may_set {
             self.settings.apply(bound);
-            self.listener.is_listening |= begins_with(&bound.statement.sql, &["listen"]);
             if let Some(complaint) = self.settings.complaint.take() {
                 warning(complaint).put(&mut self.to_client);
             }

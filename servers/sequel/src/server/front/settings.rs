@@ -1,18 +1,17 @@
 //! The settings of a client session: those that a write carries, and sequeld's own.
 
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::access_mode::is_on;
 use super::open::is_repeatable;
 use super::statements::Bound;
 use super::turns::TurnLimits;
-use crate::sql::{Catalog, DEFAULT_SETTINGS, Reach, Tokens, name};
-use crate::storage::postgres::{DEFINED, EXACT, search_path};
+use crate::sql::{DEFAULT_SETTINGS, Tokens, name};
+use crate::storage::postgres::literal;
 use crate::wire::{Bind, Body, Frame};
 
 /// Settings that affect results, and whose default depends on the installation. A write carries one if its
-/// session or a definition names it.
+/// session names it.
 const ON_DEMAND: &[&str] = &[
     "backslash_quote",
     "gin_fuzzy_search_limit",
@@ -26,10 +25,15 @@ const ON_DEMAND: &[&str] = &[
     "xmlbinary",
 ];
 
-/// The prefixes of extension settings that affect results, and that every role may set.
-const EXTENSION_PREFIXES: &[&str] = &["hnsw.", "isn.", "ivfflat.", "pg_trgm.", "plpgsql.check_asserts"];
+/// The further settings that decide what a definition creates.
+const OF_DEFINITIONS: &[&str] = &[
+    "default_table_access_method",
+    "default_tablespace",
+    "default_toast_compression",
+    "password_encryption",
+];
 
-/// The maximum number of settings that a session queries because definitions name them. A query has at most
+/// The maximum number of settings that a session queries. A query has at most
 /// 1,664 columns.
 const MAX_LEARNED: usize = 1_000;
 
@@ -48,7 +52,6 @@ pub(super) enum Reads {
 pub(super) struct Own {
     reads: Reads,
     read_only: bool,
-    strict: Option<bool>,
     is_repeatable: bool,
     turn_limits: Option<TurnLimits>,
 }
@@ -63,9 +66,6 @@ pub(super) struct Settings {
     pub(super) login: Option<String>,
     /// Whether transactions are read-only by default.
     pub(super) read_only: bool,
-    /// Whether warnings about writes become errors: the client's choice, and the server's default.
-    strict: Option<bool>,
-    pub(super) strict_by_default: bool,
     /// Whether transactions keep one snapshot by default.
     pub(super) is_repeatable: bool,
     /// Whether the client may expect `random()` to follow from its `setseed()`.
@@ -75,20 +75,12 @@ pub(super) struct Settings {
     pub(super) default_turn_limits: Option<TurnLimits>,
     /// A warning about the last value, which the database accepts since it does not know the setting.
     pub(super) complaint: Option<String>,
-    /// The values of `reads`, `read_only` and `strict` with which the client connected.
-    initial: (Reads, bool, Option<bool>),
+    /// The values of `reads` and `read_only` with which the client connected.
+    initial: (Reads, bool),
     /// Names with a dot, which PostgreSQL lists nowhere, and those of [`ON_DEMAND`].
     custom: Vec<String>,
-    /// Those that a write carries even if they are empty: the applier's session may have started after an
-    /// `ALTER DATABASE … SET` that this one has not seen.
-    presets: Vec<String>,
-    /// The catalog whose names are among them.
-    learned: Weak<Catalog>,
     /// Those that a write has to carry, if they were queried since the last change.
     pub(super) non_default: Option<Vec<(String, String)>>,
-    /// The values after a `RESET`, and whether the last query was for those.
-    pub(super) reset_values: Vec<(String, String)>,
-    queries_reset_values: bool,
 }
 
 impl Settings {
@@ -104,23 +96,27 @@ impl Settings {
                 }
             }
         }
-        self.initial = (self.reads, self.read_only, self.strict);
+        self.initial = (self.reads, self.read_only);
         self.default_turn_limits = self.turn_limits;
     }
 
     pub(super) const fn own(&self) -> Own {
-        let Self { reads, read_only, strict, is_repeatable, turn_limits, .. } = *self;
-        Own { reads, read_only, strict, is_repeatable, turn_limits }
+        let Self { reads, read_only, is_repeatable, turn_limits, .. } = *self;
+        Own { reads, read_only, is_repeatable, turn_limits }
     }
 
     pub(super) const fn restore(&mut self, own: Own) {
-        (self.reads, self.read_only, self.strict) = (own.reads, own.read_only, own.strict);
+        (self.reads, self.read_only) = (own.reads, own.read_only);
         (self.is_repeatable, self.turn_limits) = (own.is_repeatable, own.turn_limits);
     }
 
-    /// The settings that a write may have to carry.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        DEFAULT_SETTINGS.iter().map(|(name, _)| *name).chain(self.custom.iter().map(String::as_str))
+    /// The settings that a write may have to carry, with the values that it need not. The role is the last.
+    fn defaults(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.custom.iter().map(|name| (name.as_str(), "")).chain(DEFAULT_SETTINGS.iter().copied())
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.defaults().map(|(name, _)| name)
     }
 
     /// Tracks a statement that may change settings.
@@ -135,7 +131,7 @@ impl Settings {
     fn changed(&mut self, tokens: &Tokens<'_>, values: &[Option<&[u8]>]) {
         match tokens.text(0).to_ascii_lowercase().as_str() {
             "reset" | "discard" if tokens.is(1, "all") => {
-                (self.reads, self.read_only, self.strict) = self.initial;
+                (self.reads, self.read_only) = self.initial;
                 (self.request, self.is_repeatable, self.turn_limits) =
                     (None, false, self.default_turn_limits);
             }
@@ -167,23 +163,12 @@ impl Settings {
                 let is_local = value.is_empty() || value.eq_ignore_ascii_case("local");
                 self.reads = if is_local { Reads::Local } else { Reads::Synced };
             }
-            "sequel.strict" => {
-                // A misspelt value must not switch it off.
-                let is = |spellings: &[&str]| spellings.iter().any(|word| value.eq_ignore_ascii_case(word));
-                self.strict = (!is(&["", "default"])).then(|| !is(&["off", "false", "no", "0", "f", "n"]));
-            }
             "sequel.request" => self.request = Some(value).filter(|name| !name.is_empty()),
             "sequel.turn_timeout" => self.set_limit(&name, &value, |limits| &mut limits.total),
             "sequel.turn_idle_timeout" => self.set_limit(&name, &value, |limits| &mut limits.idle),
             "seed" => self.is_seeded = true,
             "default_transaction_read_only" => self.read_only = is_on(&value),
-            _ if name.starts_with("sequel.") => {}
-            _ if (name.contains('.') || ON_DEMAND.contains(&name.as_str()))
-                && !self.custom.contains(&name) =>
-            {
-                self.custom.push(name);
-            }
-            _ => {}
+            _ => self.learn(&name),
         }
     }
 
@@ -205,114 +190,47 @@ impl Settings {
         }
     }
 
-    /// Registers the settings that definitions use. A function may have set them unnoticed.
-    pub(super) fn learn_from(&mut self, catalog: &Arc<Catalog>) {
-        if self.learned.as_ptr() != Arc::as_ptr(catalog) {
-            self.learned = Arc::downgrade(catalog);
-            catalog.settings().for_each(|name| self.learn(name, catalog));
+    /// Registers a setting that the session may have changed.
+    pub(super) fn learn(&mut self, name: &str) {
+        if is_on_demand(name)
+            && self.custom.len() < MAX_LEARNED
+            && !self.custom.iter().any(|known| known == name)
+        {
+            self.custom.push(name.to_owned());
+            self.non_default = None;
         }
     }
 
-    /// Registers a setting that a write may read.
-    pub(super) fn learn(&mut self, name: &str, catalog: &Catalog) {
-        let is_reserved = catalog.is_reserved(name) && !is_extension_setting(name);
-        if !is_on_demand(name) || is_reserved || self.custom.len() >= MAX_LEARNED {
-            return;
-        }
-        for (names, belongs) in [(&mut self.custom, true), (&mut self.presets, catalog.is_preset(name))] {
-            if belongs && !names.iter().any(|known| known == name) {
-                names.push(name.to_owned());
-                self.non_default = None;
-            }
-        }
+    /// The settings with which the other servers execute a definition. They must not time out.
+    pub(super) fn names_for_definitions(&self) -> impl Iterator<Item = &str> {
+        let is_needed = |name: &&str| !matches!(*name, "client_min_messages" | "statement_timeout");
+        OF_DEFINITIONS.iter().copied().chain(self.names().filter(is_needed))
     }
 
-    pub(super) fn is_strict(&self) -> bool {
-        self.strict.unwrap_or(self.strict_by_default)
-    }
-
-    /// The query for the settings that a write has to carry, now or after a `RESET`.
-    pub(super) fn settings_query(&mut self, after_reset: bool) -> String {
-        self.queries_reset_values = after_reset;
-        let asked: Vec<String> =
-            self.names().map(|name| format!("pg_catalog.current_setting({}, true)", literal(name))).collect();
-        let query = format!("SELECT {}", asked.join(", "));
-        if after_reset { format!("RESET ROLE; RESET ALL; {query}; ROLLBACK") } else { query }
+    /// The query for the settings that a write has to carry.
+    pub(super) fn settings_query(&self) -> String {
+        let asked = self.names().map(|name| format!("pg_catalog.current_setting({}, true)", literal(name)));
+        format!("SELECT {}", Vec::from_iter(asked).join(", "))
     }
 
     /// Handles the result of that query.
     pub(super) fn answer(&mut self, row: &Frame) {
-        let mut body = Body(row.body());
-        let values = body.list(Body::value).unwrap_or_default();
-        let defined = self.names().zip(&values).filter(|(name, value)| name.contains('.') && value.is_some());
-        let defined = Vec::from_iter(defined.map(|(name, _)| name)).join(",");
-        let values =
-            values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()).into_owned());
-        let default = DEFAULT_SETTINGS.iter().map(|&(name, default)| (name.to_owned(), default));
-        let names = default.chain(self.custom.iter().map(|name| (name.clone(), "")));
-        let is_needed = |((name, default), value): &((String, &str), String)| {
-            // The setting of an extension has a type, and is empty only until its library is loaded.
-            let may_be_empty =
-                (self.queries_reset_values || self.presets.contains(name)) && !is_extension_setting(name);
-            default != value || may_be_empty
-        };
-        let needed = names.zip(values).filter(is_needed).map(|((name, _), value)| {
-            let value = if name == "search_path" { search_path(&value) } else { value };
-            (name, value)
-        });
-        if self.queries_reset_values {
-            self.reset_values = needed.collect();
-        } else {
-            self.non_default =
-                Some(needed.chain((!defined.is_empty()).then(|| (DEFINED.to_owned(), defined))).collect());
-        }
+        let values = Body(row.body()).list(Body::value).unwrap_or_default();
+        let values = values.into_iter().map(|value| String::from_utf8_lossy(value.unwrap_or_default()));
+        let needed = self.defaults().zip(values).filter(|((_, default), value)| default != value);
+        self.non_default =
+            Some(needed.map(|((name, _), value)| (name.to_owned(), value.into_owned())).collect());
     }
 }
 
-/// Whether writes carry the setting with this lowercase name.
-pub(super) fn is_propagated(name: &str) -> bool {
-    is_on_demand(name) || DEFAULT_SETTINGS.iter().any(|(default, _)| default.eq_ignore_ascii_case(name))
-}
-
-fn is_extension_setting(name: &str) -> bool {
-    EXTENSION_PREFIXES.iter().any(|start| name.starts_with(start))
-}
-
-/// Whether writes carry this setting once their session or a definition has named it.
-pub(super) fn is_on_demand(name: &str) -> bool {
+/// Whether writes carry this setting once their session has named it.
+fn is_on_demand(name: &str) -> bool {
     let is_part = |part: &str| {
         part.starts_with(|c: char| c.is_alphabetic() || c == '_')
             && part.chars().all(|c| c.is_alphanumeric() || c == '_')
     };
     ON_DEMAND.contains(&name)
         || name.contains('.') && !name.starts_with("sequel.") && name.split('.').all(is_part)
-}
-
-/// The setting that a write needs if it reads settings.
-pub(super) fn exact(reach: &Reach) -> Option<(String, String)> {
-    let untraced = reach.setters.iter().filter(|setter| setter.is_untraced);
-    (reach.reads_settings || reach.is_dynamic)
-        .then(|| (EXACT.to_owned(), untraced.fold("on".to_owned(), |list, setter| list + "," + &setter.name)))
-}
-
-/// A literal that PostgreSQL reads alike under all settings.
-pub(super) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
-/// The call that gives a session this value.
-pub(super) fn set_for_session(name: &str, value: &str) -> String {
-    format!("pg_catalog.set_config({}, {}, false)", literal(name), literal(value))
-}
-
-/// The value of a setting at the start of a request that carries `sent`.
-pub(super) fn sent_value(sent: &[(String, String)], name: &str) -> String {
-    if let Some((_, value)) = sent.iter().find(|(sent, _)| sent.eq_ignore_ascii_case(name)) {
-        return value.clone();
-    }
-    let default = DEFAULT_SETTINGS.iter().find(|(default, _)| default.eq_ignore_ascii_case(name));
-    let default = default.map_or("", |(_, value)| value);
-    if name == "search_path" { search_path(default) } else { default.to_owned() }
 }
 
 /// The name of the setting that begins at this token, and the index of the token after it.
@@ -333,19 +251,6 @@ fn text(tokens: &Tokens<'_>, at: usize, values: &[Option<&[u8]>]) -> String {
         Some(value) => String::from_utf8_lossy(value.unwrap_or_default()).into_owned(),
         None => unquoted(word),
     }
-}
-
-/// `SET search_path`, which must not hide the functions of sequeld from a request.
-pub(super) fn with_own_functions(sql: &str) -> String {
-    let tokens = Tokens::of(sql);
-    let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-    let is_path = tokens.is(0, "set") && tokens.is(at, "search_path") && tokens.len() > at + 2;
-    if !is_path || tokens.is(at + 2, "default") {
-        return sql.to_owned();
-    }
-    let (start, end) = (tokens.range(at + 2).start, tokens.range(tokens.len() - 1).end);
-    let path = if &sql[start..end] == "''" { "" } else { &sql[start..end] };
-    format!("{}{}", &sql[..start], search_path(path))
 }
 
 /// The value of a text in quotes, or of a token without them.

@@ -9,15 +9,14 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 
 use crate::sql::{
-    Catalog, Control, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, Write, bypasses_read_only,
-    has_clock_word, kind, name, needs_catalog, pin_types, split, unescaped, with_lock_wrappers, write,
+    Catalog, Control, Dialect, Kind, Reach, Reaches, Statement, Template, Tokens, begins_with,
+    bypasses_read_only, is_definition, kind, name, pin_types, rewritten, split,
 };
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, frontend};
 
 use super::access_mode::{AccessMode, without_writing};
 use super::functions::calls_unknown;
 use super::open::Class;
-use super::settings::with_own_functions;
 
 /// A statement that a client has sent.
 #[derive(Debug)]
@@ -34,34 +33,26 @@ pub(super) struct Prepared {
     has_columns: AtomicBool,
     pub(super) kind: Kind,
     class: OnceLock<Class>,
-    has_clock_word: OnceLock<bool>,
     /// What it is, if it controls a transaction or a session of SQLite.
     pub(super) control: Option<Control>,
     pub(super) copies_in: bool,
     pub(super) access_mode: Option<AccessMode>,
     /// Whether it calls a function that may change settings of the session.
     pub(super) may_set: bool,
-    /// Whether its warnings need the current catalog.
-    pub(super) needs_catalog: bool,
+    /// Whether it changes definitions by itself, so that its route needs no catalog.
+    pub(super) is_definition: bool,
     /// Whether a read-only transaction would still perform its write.
     pub(super) bypasses_read_only: bool,
     /// The name that it has given to a template, if it is a `PREPARE`.
     defines: Option<String>,
     /// Its expansion for the log: an `EXECUTE` names a statement that only this session knows.
     filled: Option<String>,
-    /// The rewritten text for the log, cached because prepared statements are reused.
-    written: Mutex<Option<Written>>,
-    /// Likewise its reach, with the catalog that it follows from.
+    /// The catalog with which the applier has last got it.
+    submitted: Mutex<Weak<Catalog>>,
+    /// Its reach, with the catalog that it follows from.
     reach: Mutex<(Weak<Catalog>, Reach)>,
     /// The message that prepares it in the database.
     parse: Frame,
-}
-
-#[derive(Debug)]
-struct Written {
-    /// The catalog with which it was checked.
-    catalog: Weak<Catalog>,
-    write: Result<Write, Message>,
 }
 
 /// A statement with its values.
@@ -120,17 +111,16 @@ impl Prepared {
             has_columns: AtomicBool::new(false),
             kind,
             class: OnceLock::new(),
-            has_clock_word: OnceLock::new(),
             control: None,
             original: None,
             copies_in: false,
             access_mode: None,
             may_set: false,
-            needs_catalog: false,
+            is_definition: false,
             bypasses_read_only: false,
             defines: None,
             filled: None,
-            written: Mutex::default(),
+            submitted: Mutex::default(),
             reach: Mutex::default(),
             parse,
         }
@@ -140,9 +130,18 @@ impl Prepared {
         Tokens::in_dialect(self.dialect, &self.sql)
     }
 
-    /// The same, with the statement that an `EXECUTE` names in its place.
+    /// Its text, or the statement that an `EXECUTE` names.
+    pub(super) fn executed_sql(&self) -> &str {
+        self.filled.as_ref().unwrap_or(&self.sql)
+    }
+
     pub(super) fn executed_tokens(&self) -> Tokens<'_> {
-        Tokens::in_dialect(self.dialect, self.filled.as_ref().unwrap_or(&self.sql))
+        Tokens::in_dialect(self.dialect, self.executed_sql())
+    }
+
+    /// Whether PostgreSQL may refuse it in a transaction block.
+    pub(super) fn refuses_block(&self) -> bool {
+        begins_with(&self.sql, &["cluster", "discard", "reindex", "vacuum"])
     }
 
     /// What it does to an open transaction.
@@ -152,16 +151,6 @@ impl Prepared {
             let savepoint = self.control.as_ref().and_then(Class::of_savepoint);
             savepoint.unwrap_or_else(|| Class::of(&self.kind, sets_mode, &self.executed_tokens()))
         })
-    }
-
-    fn write(&self, catalog: &Arc<Catalog>) -> Result<Write, Message> {
-        let mut written = self.written.lock();
-        written.take_if(|written| written.catalog.as_ptr() != Arc::as_ptr(catalog));
-        let written = written.get_or_insert_with(|| Written {
-            catalog: Arc::downgrade(catalog),
-            write: write(self.dialect, self.filled.as_ref().unwrap_or(&self.sql), catalog),
-        });
-        written.write.clone()
     }
 
     /// Whether it is a query or a write.
@@ -176,13 +165,7 @@ impl Prepared {
             let source = if new.is_empty() { Arc::downgrade(catalog) } else { Weak::new() };
             *known = (source, catalog.reach(&self.executed_tokens(), new));
         }
-        let calls_unknown = catalog.is_outdated() && self.may_set && self.tokens().is(0, "select");
-        Reach { is_dynamic: known.1.is_dynamic || calls_unknown, ..known.1.clone() }
-    }
-
-    /// Whether it has a literal such as `'now'`.
-    pub(super) fn has_clock_word(&self) -> bool {
-        *self.has_clock_word.get_or_init(|| has_clock_word(self.filled.as_ref().unwrap_or(&self.sql)))
+        known.1.clone()
     }
 
     /// Records a part of the description that is sent to the client.
@@ -201,7 +184,7 @@ impl Prepared {
 
     /// The setting of sequeld that it sets, if any.
     pub(super) fn own_setting(&self) -> Option<String> {
-        let tokens = self.tokens();
+        let tokens = (self.kind == Kind::Setting).then(|| self.tokens())?;
         let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
         (tokens.is(at, "sequel") && tokens.text(at + 1) == ".").then(|| name(tokens.text(at + 2)))
     }
@@ -210,15 +193,6 @@ impl Prepared {
     pub(super) fn chains(&self) -> bool {
         let tokens = self.tokens();
         tokens.have(&["chain"]) && !tokens.have(&["no"])
-    }
-
-    /// Whether it sets a timeout or a transaction mode. A request has neither: a timeout would fire only on
-    /// the slower servers, and requests run serially in shared transactions.
-    pub(super) fn is_limit(&self) -> bool {
-        let tokens = self.tokens();
-        let at = if tokens.is_one_of(1, &["session", "local"]) { 2 } else { 1 };
-        tokens.is_one_of(at, &["exit_on_error", "transaction"])
-            || (name(tokens.text(at)).ends_with("_timeout") && tokens.text(at + 1) != ".")
     }
 
     /// PostgreSQL's command tag for it, if it returns no rows.
@@ -249,14 +223,11 @@ impl Prepared {
 }
 
 impl Bound {
-    /// The statement for the log, and what is known of it.
-    pub(super) fn order(&self, catalog: &Arc<Catalog>) -> Result<(Statement, Write), Message> {
-        let mut write = self.statement.write(catalog)?;
-        if self.statement.kind == Kind::Setting {
-            write.sql = with_own_functions(&write.sql);
-        }
+    /// The statement as another session executes it.
+    pub(super) fn statement(&self, catalog: &Arc<Catalog>) -> Result<Statement, Message> {
+        *self.statement.submitted.lock() = Arc::downgrade(catalog);
         let mut statement = Statement {
-            sql: std::mem::take(&mut write.sql),
+            sql: self.statement.executed_sql().to_owned(),
             types: self.statement.types.clone(),
             describe: self.describe,
             ..Statement::default()
@@ -269,7 +240,7 @@ impl Bound {
         }
         let described = self.statement.described.get().map_or(&[][..], Vec::as_slice);
         pin_types(self.statement.dialect, &mut statement, described, catalog);
-        Ok((statement, write))
+        Ok(statement)
     }
 }
 
@@ -302,8 +273,7 @@ impl Statements {
     }
 
     fn define(&mut self, called: &str, sql: &str, types: Vec<u32>) -> Prepared {
-        let sql = &*if self.dialect == Dialect::Postgres { unescaped(sql) } else { sql.into() };
-        let sql = &*if self.dialect == Dialect::Postgres { with_lock_wrappers(sql) } else { sql.into() };
+        let sql = &*if self.dialect == Dialect::Postgres { rewritten(sql) } else { sql.into() };
         let tokens = Tokens::in_dialect(self.dialect, sql);
         if tokens.text(0) == ";" {
             // The database skips empty statements, also in a `Parse`.
@@ -321,9 +291,11 @@ impl Statements {
             access_mode,
             original,
             control: (self.dialect == Dialect::Sqlite).then(|| Control::of(&tokens)).flatten(),
-            copies_in: its_kind == Kind::Write && tokens.is(0, "copy"),
+            copies_in: its_kind == Kind::Write
+                && tokens.is(0, "copy")
+                && (1..tokens.len()).any(|at| tokens.is(at, "stdin") && tokens.follows(at, &["from"])),
             may_set: calls_unknown(&tokens),
-            needs_catalog: needs_catalog(&tokens),
+            is_definition: is_definition(&tokens),
             bypasses_read_only: its_kind == Kind::Write && bypasses_read_only(&tokens),
             ..Prepared::new(self.dialect, its_kind, called, text, types)
         };
@@ -363,9 +335,7 @@ impl Statements {
             return None;
         }
         let (prepared, is_known) = self.prepared.get(&statement.name)?;
-        let written = statement.written.lock();
-        let is_current =
-            written.as_ref().is_some_and(|written| written.catalog.as_ptr() == Arc::as_ptr(catalog));
+        let is_current = statement.submitted.lock().as_ptr() == Arc::as_ptr(catalog);
         (*is_known && Arc::ptr_eq(prepared, statement) && !is_current).then_some(statement.name.as_str())
     }
 

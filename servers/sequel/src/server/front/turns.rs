@@ -7,9 +7,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::open::aborted;
+use super::session::Session;
 use super::waits::Wait;
 use crate::core::Answer;
-use crate::core::turn::{Grant, TurnScript};
+use crate::core::changes::Changes;
+use crate::core::turn::Grant;
 use crate::server::Orderer;
 use crate::server::orderer::Turn;
 use crate::sql::Locking;
@@ -36,13 +38,30 @@ impl Default for TurnLimits {
     }
 }
 
+impl Session {
+    /// The limits of the session's current turn.
+    pub(super) fn limits(&self) -> TurnLimits {
+        let limits = self.settings.turn_limits.unwrap_or_default();
+        TurnLimits { total: if self.is_turn_unlimited { Duration::ZERO } else { limits.total }, ..limits }
+    }
+}
+
 /// What a session wants done with its turn.
 #[derive(Debug)]
 pub(super) enum Command {
     Take,
-    Fill(TurnScript),
+    Fill(Box<Filling>),
     /// Give it up, if there is one.
     Withdraw,
+}
+
+/// What a session is about to commit.
+#[derive(Debug)]
+pub(super) struct Filling {
+    pub(super) changes: Changes,
+    /// The channels that it may have notified.
+    pub(super) channels: Vec<String>,
+    pub(super) is_redefined: bool,
 }
 
 pub(super) enum Event {
@@ -79,7 +98,7 @@ impl<'a> Slot<'a> {
     pub(super) fn take(orderer: &'a Orderer, client: String, locking: Locking) -> Self {
         let granted = async move {
             // Clients that poll during a long turn would fill the log with turns that they give up.
-            if (locking.has_nowait || locking.skips)
+            if locking.has_nowait
                 && let Some(turn) = orderer.open_turn().filter(|turn| turn.seconds > 0)
             {
                 orderer.reached(turn.position + 1).await;
@@ -101,12 +120,9 @@ impl<'a> Slot<'a> {
         matches!(self, Self::Held(..))
     }
 
-    /// Ends the turn with these writes.
-    pub(super) async fn fill(&mut self, orderer: &Orderer, script: TurnScript) -> Answer {
-        match std::mem::take(self) {
-            Self::Held(turn, ..) => orderer.fill(turn, script).await,
-            Self::Empty | Self::Waiting(..) => Answer::NotOrdered("it has no turn".to_owned()),
-        }
+    /// Takes the turn out, to commit it.
+    pub(super) fn release(&mut self) -> Option<Turn> {
+        if let Self::Held(turn, ..) = std::mem::take(self) { Some(turn) } else { None }
     }
 
     /// Awaits work that needs the database. That may hang, so the limit of a held turn applies meanwhile.

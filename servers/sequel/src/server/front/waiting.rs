@@ -10,8 +10,9 @@ use tokio::time::{Instant, sleep};
 use super::connection::Front;
 use super::session::Session;
 use super::turns::{Queued, TICK};
-use super::waits::{Surrender, Wait};
+use super::waits::Wait;
 use crate::core::Answer;
+use crate::core::request::{Request, Work};
 use crate::server::orderer::refused;
 use crate::sql::{Dialect, parse_timeout};
 use crate::storage::stream::Stream;
@@ -43,8 +44,7 @@ impl Front {
         }
         let Some(wait) = &mut queued.wait else { return Ok(()) };
         match wait.check(queued.since.elapsed(), self.orderer.open_turn().as_ref()) {
-            Some(Surrender::Skips(tag)) => session.skip_all_rows(tag),
-            Some(Surrender::Fails(error)) => session.on_no_turn(refused(&error)),
+            Some(error) => session.on_no_turn(refused(&error)),
             None if queued.probed.elapsed() >= PROBE_EVERY => {
                 queued.probed = Instant::now();
                 session.check_deadlock();
@@ -54,33 +54,60 @@ impl Front {
         Ok(())
     }
 
-    /// Holds back a request whose wait is limited until the known turns have ended, since the log cannot take it
-    /// back. Returns its answer if it gives up.
-    pub(super) async fn hold_back(
+    /// Awaits the answer to a write or a barrier, which is withdrawn if it is cancelled or times out.
+    pub(super) async fn order(
         &self,
         session: &mut Session,
-        database: Database<'_>,
+        (stream, answers): Database<'_>,
         cancelled: &Notify,
-    ) -> io::Result<Option<Answer>> {
-        let Some(last) = self.orderer.last_turn().filter(|_| !session.unsynced) else { return Ok(None) };
+        mut request: Request,
+    ) -> io::Result<Answer> {
         let (since, mut cancelled) = (Instant::now(), std::pin::pin!(cancelled.notified()));
-        let mut wait = match begin_wait(session, database).await? {
-            Ok(wait) if wait.has_limit() => wait,
-            other => return Ok(other.err()),
-        };
-        while self.orderer.is_healthy() {
-            tokio::select! {
-                () = self.orderer.reached(last + 1) => break,
-                () = &mut cancelled => return Ok(Some(cancellation())),
-                () = sleep(TICK) => {}
-            }
-            if let Some(Surrender::Fails(error)) =
-                wait.check(since.elapsed(), self.orderer.open_turn().as_ref())
-            {
-                return Ok(Some(refused(&error)));
-            }
+        if let Some(budget) = &self.budget
+            && let Err(error) = budget.check(&request).await
+        {
+            return Ok(refused(&error));
         }
-        Ok(None)
+        // 0.3.0 cannot apply rows to SQLite, so all servers execute the write.
+        if session.dialect == Dialect::Sqlite && self.orderer.has_older_servers() {
+            request.work = match request.work {
+                Work::Write { statements, .. } => Work::Statements(statements),
+                other => other,
+            };
+        }
+        let (is_barrier, count) = (request.is_barrier(), request.statements().len());
+        let is_final = matches!(request.work, Work::Statements(_));
+        let (mut pending, mut wait) = (self.orderer.submit(request).await, None);
+        let surrender = loop {
+            tokio::select! {
+                biased;
+                answer = pending.answer() => return Ok(answer),
+                () = &mut cancelled, if !is_final => break cancellation(),
+                () = sleep(TICK), if !is_final && !session.unsynced => {}
+            }
+            let wait = match &mut wait {
+                Some(wait) => wait,
+                // The write may have failed by then, with the database.
+                None => match begin_wait(session, (stream, answers)).await {
+                    Ok(Ok(begun)) => wait.insert(begun.for_statements(count)),
+                    Ok(Err(error)) => break error,
+                    Err(error) if is_barrier => return Err(error),
+                    Err(_) => return Ok(pending.answer().await),
+                },
+            };
+            if let Some(error) = wait.check(since.elapsed(), self.orderer.open_turn().as_ref()) {
+                break refused(&error);
+            }
+        };
+        if is_barrier {
+            return Ok(surrender);
+        }
+        pending.withdraw().await;
+        Ok(match pending.answer().await {
+            Answer::NotOrdered(_) => surrender,
+            // It was too late.
+            answer => answer,
+        })
     }
 }
 
@@ -98,7 +125,7 @@ async fn ask_timeouts(
 ) -> io::Result<Result<Wait, Answer>> {
     const NAME: &str = "sequeld";
     if session.dialect == Dialect::Sqlite {
-        return Ok(Ok(Wait::new(session.locks.expected, [session.sqlite.lock_timeout, None], None)));
+        return Ok(Ok(Wait::new(session.locks.expected, session.sqlite.timeouts)));
     }
     let mut out = BytesMut::new();
     // Unlike a query, these take no snapshot.
@@ -132,5 +159,5 @@ async fn ask_timeouts(
     super::pump::forward(answers, session).map_err(io::Error::other)?;
     // Only a cancel request makes `SHOW` fail.
     let timeouts = timeouts.try_into().map_err(|_| cancellation());
-    Ok(timeouts.map(|timeouts| Wait::new(session.locks.expected, timeouts, session.skipping_tag())))
+    Ok(timeouts.map(|timeouts| Wait::new(session.locks.expected, timeouts)))
 }

@@ -3,14 +3,12 @@
 //! The prediction only chooses the statement's route. The database reports the locks that are really taken, and
 //! a statement that takes one on the wrong route fails.
 
-mod skipped;
 mod wrappers;
 
 use std::time::Duration;
 
-pub use skipped::tag_without_rows;
+use wrappers::is_wrapper;
 pub use wrappers::with_lock_wrappers;
-pub(super) use wrappers::{calls_unwrapped, is_wrapper};
 
 use super::Tokens;
 
@@ -103,9 +101,9 @@ mod tests {
             ("mention", "next", "SELECT * FROM t FOR UPDATE SKIP LOCKED"),
             ("write", "t", "SELECT caller() FROM next"),
         ]
-        .map(|(usage, name, text)| json!({"runs_on": usage, "name": name, "text": text, "has_own_path": false}));
-        let json = json!([sources, {"texts": [], "times": [], "domains": []}]).to_string();
-        let (catalog, none) = (Catalog::default().with_sources(&json).expect("sources"), Locking::default());
+        .map(|(usage, name, text)| json!({"runs_on": usage, "name": name, "text": text}));
+        let json = json!([sources, {}]).to_string();
+        let (catalog, none) = (Catalog::of(&json).expect("sources"), Locking::default());
         let (advisory, rows) = (Locking { is_advisory: true, ..none }, Locking { locks_rows: true, ..none });
         for (sql, expected) in [
             ("SELECT 'pg_advisory_lock(1)' AS pg_advisory_lock_1, caller, nowait FROM t", none),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::sql::Tokens;
 use crate::sql::bodies::{MAX_BODY_DEPTH, bodies};
-use crate::sql::writes::edited;
+use crate::sql::rewrites::edited;
 
 const FUNCTIONS: &[&str] = &[
     "pg_advisory_lock",
@@ -28,14 +28,6 @@ pub fn with_lock_wrappers(sql: &str) -> Cow<'_, str> {
     } else {
         sql.into()
     }
-}
-
-/// The first of these functions that is called, other than by its wrapper.
-#[must_use]
-pub(in crate::sql) fn calls_unwrapped<'a>(tokens: &Tokens<'a>, functions: &[&str]) -> Option<&'a str> {
-    (0..tokens.len())
-        .find(|&at| tokens.is_call(at, functions) && !is_wrapper(tokens, at))
-        .map(|at| tokens.unquoted(at))
 }
 
 /// Whether this token is the name in a call of a wrapper.

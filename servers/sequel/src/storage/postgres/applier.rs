@@ -2,12 +2,14 @@
 
 mod requests;
 mod results;
+mod writes;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::address::Address;
 use super::catalog::Redefinitions;
+use super::changes::Collector;
 use super::connect::cancel;
 use super::history::History;
 use super::lock;
@@ -15,10 +17,14 @@ use super::pipeline::{Answers, Capture, Link, Pipeline, PipelineError};
 use super::postmaster::Postmaster;
 use super::prepared::Prepared;
 use super::schema::{EDITION, SCHEMA, edition, functions};
-use super::session::prepare_own;
+use super::session::{finish_values, prepare_own};
 use super::values::{explain, hex};
+use crate::core::request::Work;
 use crate::core::{DEDUPLICATION_WINDOW, Failure, Named, Outcome, Progress, Reply, Step};
 use crate::storage::{ChecksumFuture, Database, DatabaseError, Identity, Instance, Interrupter, remember};
+
+/// How many tables get their triggers in one transaction at the start. Each takes a lock.
+const ATTACHED_AT_ONCE: &str = "500";
 
 const HAS_DEFERRED: &str = "SELECT sequel.has_deferred()";
 
@@ -54,6 +60,9 @@ pub struct Applier {
     durable: bool,
     /// Whether each request of the transaction has a savepoint.
     savepoints: bool,
+    writes: writes::Writes,
+    /// How often the sessions of clients had changed definitions when this one last looked.
+    sessions_edition: u64,
 }
 
 impl Applier {
@@ -78,6 +87,8 @@ impl Applier {
             has_lost_prepared: false,
             durable: false,
             savepoints: true,
+            writes: writes::Writes::default(),
+            sessions_edition: 0,
         }
     }
 
@@ -159,23 +170,34 @@ impl Applier {
     /// Adds a step to the pipeline.
     fn add(&mut self, pipeline: &mut Pipeline, step: &Step) {
         match step {
-            Step::Begin { durable, restore, savepoints } => {
+            Step::Begin { durable, restore, evicts, executes, savepoints } => {
                 (self.durable, self.savepoints) = (*durable, *savepoints);
+                self.writes = writes::Writes::new(self.redefinitions.edition());
                 self.history.begin();
                 pipeline.execute("begin", &[], Capture::Nothing);
-                if *restore {
-                    pipeline.execute("restore", &[], Capture::Nothing);
+                if let Some(previous) = evicts {
+                    pipeline.execute("evict", &[Some(&previous.to_string())], Capture::Nothing);
+                }
+                for (name, _) in
+                    [("restore", restore), ("account", executes)].into_iter().filter(|(_, is_due)| **is_due)
+                {
+                    pipeline.execute(name, &[], Capture::Nothing);
                 }
             }
-            Step::SetBack(sequences) => {
-                let oids: Vec<String> = sequences.iter().map(ToString::to_string).collect();
-                pipeline.execute("set back", &[Some(&format!("{{{}}}", oids.join(",")))], Capture::Nothing);
+            Step::KeepDraws => pipeline.execute("keep draws", &[], Capture::Nothing),
+            Step::Collect { for_older_servers, .. } => {
+                pipeline.collector = Some(Collector::new(*for_older_servers, Vec::new()));
+                pipeline.execute("collect", &[], Capture::Changes);
             }
             Step::Recall { name, since } => {
                 pipeline.execute("recall", &[Some(name), Some(&since.to_string())], Capture::Rows);
             }
-            Step::Execute { request, moment, wanted } => self.execute(pipeline, request, *moment, *wanted),
+            Step::Execute { request, moment, wanted } => match &request.work {
+                Work::Write { .. } | Work::Notify(_) => self.write(pipeline, request, moment.position),
+                _ => self.execute(pipeline, request, *moment, *wanted),
+            },
             Step::Undo => {
+                self.writes.settings = None;
                 pipeline.execute("undo", &[], Capture::Nothing);
                 pipeline.execute("release", &[], Capture::Nothing);
                 self.replan(pipeline);
@@ -185,6 +207,9 @@ impl Applier {
                 pipeline.execute("owner", &[], Capture::Nothing);
                 let may_redefine = if self.history.may_redefine() { "t" } else { "f" };
                 pipeline.execute("redefined", &[Some(may_redefine)], Capture::Rows);
+                if self.prepared.redefined {
+                    pipeline.execute("attach", &[], Capture::Nothing);
+                }
                 if self.prepared.redefined || self.history.began_fresh() || self.durable {
                     pipeline.execute("forget", &[], Capture::Nothing);
                 }
@@ -194,14 +219,12 @@ impl Applier {
                     let values = [name, &position, &reply, &since].map(|value| Some(value.as_str()));
                     pipeline.execute("name", &values, Capture::Nothing);
                 }
-                let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
-                let senders =
-                    array(progress.senders.keys().map(|sender| sender.cast_signed().to_string()).collect());
-                let numbers = array(progress.senders.values().map(ToString::to_string).collect());
-                let (previous, next) = (previous.to_string(), progress.position.to_string());
-                let time = progress.time.to_string();
-                let values = [&previous, &next, &time, &senders, &numbers].map(|value| Some(value.as_str()));
-                pipeline.execute("finish", &values, Capture::Nothing);
+                let values = finish_values(*previous, progress);
+                pipeline.execute(
+                    "finish",
+                    &values.each_ref().map(|value| Some(value.as_str())),
+                    Capture::Nothing,
+                );
             }
             Step::Commit => {
                 if self.durable {
@@ -239,7 +262,7 @@ impl Database for Applier {
              WHERE c.relkind IN ('r', 'p', 'S', 'v', 'm') AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'sequel'))",
         ];
         let answers = self.query_values(&asked).await?;
-        let installation = super::hazards::installation(self.link()?).await?;
+        let installation = super::requirements::installation(self.link()?).await?;
         let empty = answers[1] == [Some("t".to_owned())];
         self.has_schema = answers[0] == [Some("t".to_owned())];
         let log = if self.has_schema {
@@ -286,6 +309,8 @@ impl Database for Applier {
         if !is_current && let Some(failure) = link.query(&functions()).await {
             return Err(failure.into());
         }
+        let attach = format!("SELECT sequel.attach({ATTACHED_AT_ONCE})");
+        while link.query_values(&[&attach]).await?.concat() == [Some(ATTACHED_AT_ONCE.to_owned())] {}
         prepare_own(link).await?;
         let asked = [
             "SELECT position FROM sequel.applied",
@@ -338,6 +363,10 @@ impl Database for Applier {
     }
 
     async fn run(&mut self, steps: Vec<Step>) -> Outcome {
+        let edition = self.redefinitions.by_sessions();
+        if matches!(steps.first(), Some(Step::Begin { .. })) {
+            self.history.note(std::mem::replace(&mut self.sessions_edition, edition) != edition);
+        }
         if self.history.needs_new_session(&steps)
             && let Err(failure) = self.renew().await
         {
@@ -364,9 +393,8 @@ impl Database for Applier {
         let answers = match &mut self.link {
             Some(link) => link.exchange(pipeline).await,
             None => Answers {
-                done: Vec::new(),
-                begun: Bytes::new(),
                 failure: Some(PipelineError::Lost("not connected".to_owned())),
+                ..Answers::default()
             },
         };
         self.outcome(&steps, &owners, answers)

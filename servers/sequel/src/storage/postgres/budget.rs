@@ -6,7 +6,7 @@ use tokio::sync::Mutex;
 use super::pipeline::{Capture, Link, Pipeline, PipelineError, Source};
 use super::postmaster::Postmaster;
 use super::values::first_value;
-use crate::core::request::{Request, Work};
+use crate::core::request::Request;
 use crate::sql::{Statement, begins_with};
 use crate::wire::Message;
 
@@ -32,7 +32,7 @@ impl Budget {
     ///
     /// A statement exceeds the limit, or the database does not respond.
     pub async fn check(&self, request: &Request) -> Result<(), Message> {
-        let Work::Statements(statements) = &request.work else { return Ok(()) };
+        let statements = request.statements();
         let planned = ["delete", "insert", "merge", "select", "update", "with"];
         for statement in statements.iter().filter(|statement| begins_with(&statement.sql, &planned)) {
             let mut cost = self.cost(request, statement).await;

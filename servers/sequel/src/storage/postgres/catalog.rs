@@ -13,7 +13,6 @@ use super::postmaster::Postmaster;
 use crate::sql::Catalog;
 use crate::storage::DatabaseError;
 
-const QUERY: &str = include_str!("catalog.sql");
 const SOURCES: &str = include_str!("sources.sql");
 
 /// The lifetime of a cached catalog. Definitions can also be changed in the database directly.
@@ -27,7 +26,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(20);
 
 /// Counts the transactions that may have changed definitions. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct Redefinitions(Arc<AtomicU64>);
+pub struct Redefinitions {
+    all: Arc<AtomicU64>,
+    by_sessions: Arc<AtomicU64>,
+}
 
 /// The newest catalog of a database, and a connection that reads it.
 #[derive(Debug)]
@@ -50,11 +52,17 @@ struct Known {
 impl Redefinitions {
     /// Counts one transaction, which must already be committed.
     pub fn add(&self) {
-        self.0.fetch_add(1, Ordering::Release);
+        self.all.fetch_add(1, Ordering::Release);
     }
 
-    fn count(&self) -> u64 {
-        self.0.load(Ordering::Acquire)
+    /// The edition of the definitions.
+    pub(super) fn edition(&self) -> u64 {
+        self.all.load(Ordering::Acquire)
+    }
+
+    /// How many of the transactions were those of clients' sessions.
+    pub(super) fn by_sessions(&self) -> u64 {
+        self.by_sessions.load(Ordering::Acquire)
     }
 }
 
@@ -67,6 +75,12 @@ impl CatalogCache {
         Self { postmaster, redefinitions, known: RwLock::new(known), link: Mutex::default() }
     }
 
+    /// Notes that a client's session has committed a change of definitions.
+    pub fn redefined(&self) {
+        self.redefinitions.by_sessions.fetch_add(1, Ordering::Release);
+        self.redefinitions.add();
+    }
+
     /// The current catalog. If it cannot be read, writes continue with the last one.
     pub async fn current(&self) -> Arc<Catalog> {
         if let Some(catalog) = self.unchanged() {
@@ -76,7 +90,7 @@ impl CatalogCache {
         if let Some(catalog) = self.unchanged() {
             return catalog;
         }
-        let redefinitions = self.redefinitions.count();
+        let redefinitions = self.redefinitions.edition();
         let read = timeout(READ_TIMEOUT, self.read(&mut link)).await;
         let read = read.unwrap_or_else(|_| {
             Err(DatabaseError::Unavailable(format!("no answer within {READ_TIMEOUT:?}")))
@@ -89,12 +103,13 @@ impl CatalogCache {
                 known.is_read = true;
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot read the definitions; using the cached ones for warnings");
+                tracing::warn!(%error, "cannot read the definitions; using the cached ones");
                 known.expires = Instant::now() + RETRY_AFTER;
                 known.is_read = false;
                 known.catalog.outdate();
             }
         }
+        known.catalog.set_edition(redefinitions);
         Arc::clone(&known.catalog)
     }
 
@@ -103,7 +118,7 @@ impl CatalogCache {
     pub async fn for_reads(&self) -> Arc<Catalog> {
         let last = {
             let known = self.known.read();
-            let is_current = known.is_read && known.redefinitions == self.redefinitions.count();
+            let is_current = known.is_read && known.redefinitions == self.redefinitions.edition();
             (is_current && !known.catalog.has_hidden_writes()).then(|| Arc::clone(&known.catalog))
         };
         match last {
@@ -114,7 +129,7 @@ impl CatalogCache {
 
     fn unchanged(&self) -> Option<Arc<Catalog>> {
         let known = self.known.read();
-        let counts = known.redefinitions == self.redefinitions.count() && Instant::now() < known.expires;
+        let counts = known.redefinitions == self.redefinitions.edition() && Instant::now() < known.expires;
         counts.then(|| Arc::clone(&known.catalog))
     }
 
@@ -139,12 +154,8 @@ impl CatalogCache {
     }
 }
 
-pub(super) async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
-    let mut answers = link.query_values(&["SET search_path = pg_catalog", QUERY, SOURCES]).await?;
-    let sources = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
-    let json = answers.pop().into_iter().flatten().flatten().next().unwrap_or_default();
-    serde_json::from_str(&json)
-        .map(Catalog::new)
-        .and_then(|catalog| catalog.with_sources(&sources))
-        .map_err(|error| DatabaseError::Refused(error.to_string()))
+async fn read(link: &mut Link) -> Result<Catalog, DatabaseError> {
+    let answers = link.query_values(&["SET search_path = pg_catalog", SOURCES]).await?;
+    let json: String = answers.into_iter().flatten().flatten().collect();
+    Catalog::of(&json).map_err(|error| DatabaseError::Refused(error.to_string()))
 }

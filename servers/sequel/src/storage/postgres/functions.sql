@@ -3,65 +3,6 @@
 -- A publication FOR ALL TABLES refuses updates of a table without a key.
 ALTER TABLE sequel.applied REPLICA IDENTITY FULL;
 
--- The time of a request, and the usual one outside of requests.
-CREATE OR REPLACE FUNCTION sequel.now() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT coalesce(nullif(pg_catalog.current_setting('sequel.time', true), '')::timestamptz, pg_catalog.now()) $$;
-CREATE OR REPLACE FUNCTION sequel.clock_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT coalesce(nullif(pg_catalog.current_setting('sequel.time', true), '')::timestamptz, pg_catalog.clock_timestamp()) $$;
-CREATE OR REPLACE FUNCTION sequel.statement_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT coalesce(nullif(pg_catalog.current_setting('sequel.time', true), '')::timestamptz, pg_catalog.statement_timestamp()) $$;
-CREATE OR REPLACE FUNCTION sequel.transaction_timestamp() RETURNS timestamptz LANGUAGE sql STABLE PARALLEL SAFE AS $$ SELECT sequel.now() $$;
-CREATE OR REPLACE FUNCTION sequel.timeofday() RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT to_char(sequel.clock_timestamp(), 'Dy Mon DD HH24:MI:SS.US YYYY TZ') $$;
-
--- Whether a setting that is a list has this name.
-CREATE OR REPLACE FUNCTION sequel.lists(list text, name text) RETURNS boolean LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT (pg_catalog.lower(name) = ANY (pg_catalog.string_to_array(pg_catalog.current_setting(list, true), ','))) IS TRUE $$;
-
--- A custom setting that a session has had once is empty afterwards, and otherwise missing. The applier has had those of all clients, so it
--- answers from the request (session.rs). A request without sequel.exact gets the answers of the versions that do not know it.
-CREATE OR REPLACE FUNCTION sequel.empty_setting(name text, missing_ok boolean, older_answer text) RETURNS text LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$
-BEGIN
-    IF (name LIKE '%.%' AND pg_catalog.current_setting('sequel.time', true) <> '') IS NOT TRUE
-            OR pg_catalog.current_setting('sequel.write_path', true) <> '' THEN
-        RETURN pg_catalog.current_setting(name, missing_ok);
-    ELSIF coalesce(pg_catalog.current_setting('sequel.exact', true), '') = '' THEN
-        RETURN older_answer;
-    ELSIF sequel.lists('sequel.defined', name) OR NOT missing_ok AND sequel.lists('sequel.exact', name) THEN
-        RETURN '';
-    ELSIF NOT missing_ok THEN
-        RAISE undefined_object USING MESSAGE = pg_catalog.format('unrecognized configuration parameter "%s"', name);
-    END IF;
-    RETURN NULL;
-END $$;
-
--- A watched read does not see the path that sequel.watch() has given it.
-CREATE OR REPLACE FUNCTION sequel.nonempty_setting(name text) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE AS $$
-    SELECT CASE WHEN name = 'search_path' AND pg_catalog.current_setting(name, true) = nullif(pg_catalog.current_setting('sequel.watch_path', true), '')
-        THEN pg_catalog.current_setting('sequel.own_path', true) ELSE nullif(pg_catalog.current_setting(name, true), '') END $$;
-CREATE OR REPLACE FUNCTION sequel.current_setting(name text, missing_ok boolean) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT coalesce(sequel.nonempty_setting(name), sequel.empty_setting(name, missing_ok, NULL)) $$;
-CREATE OR REPLACE FUNCTION sequel.current_setting(name text) RETURNS text LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT coalesce(sequel.nonempty_setting(name), sequel.empty_setting(name, false, '')) $$;
-
-CREATE OR REPLACE FUNCTION sequel.age(timestamptz) RETURNS interval LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT pg_catalog.age(sequel.now()::date::timestamptz, $1) $$;
-CREATE OR REPLACE FUNCTION sequel.age(timestamp) RETURNS interval LANGUAGE sql STABLE PARALLEL SAFE
-    AS $$ SELECT pg_catalog.age(sequel.now()::date::timestamp, $1) $$;
-
--- random() begins anew with each request, and is the same in all versions from 15 on. These bits are made of it, outside of requests not.
-CREATE OR REPLACE FUNCTION sequel.gen_random_uuid() RETURNS uuid LANGUAGE plpgsql VOLATILE AS $$
-DECLARE
-    bits bytea := '';
-BEGIN
-    IF coalesce(pg_catalog.current_setting('sequel.time', true), '') = '' THEN RETURN pg_catalog.gen_random_uuid(); END IF;
-    FOR i IN 1 .. 4 LOOP
-        bits := bits || int4send(floor(pg_catalog.random() * 4294967296 - 2147483648)::int);
-    END LOOP;
-    bits := set_byte(set_byte(bits, 6, get_byte(bits, 6) & 15 | 64), 8, get_byte(bits, 8) & 63 | 128);
-    RETURN encode(bits, 'hex')::uuid;
-END $$;
-
 -- Begins a request: nothing that an earlier one has left in the session counts.
 -- It is called for each of them, so it has assignments, which cost less than queries. psql would take the name "begin" for a keyword.
 CREATE OR REPLACE FUNCTION sequel.enter(at text, seed float8, names text[], settings text[]) RETURNS void LANGUAGE plpgsql AS $$
@@ -81,6 +22,15 @@ BEGIN
             ignored := pg_catalog.set_config(names[i], settings[i], true);
         END LOOP;
     END IF;
+END $$;
+
+-- Begins writes that this server executes, with the settings of their clients.
+CREATE OR REPLACE FUNCTION sequel.admit(seed float8, names text[], settings text[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    accounted text := pg_catalog.current_setting('sequel.accounted', true);
+BEGIN
+    PERFORM sequel.enter('', seed, names, settings);
+    accounted := pg_catalog.set_config('sequel.accounted', accounted, true);
 END $$;
 
 -- Whether constraints may be checked only at the end of a transaction. Each request has to see its own errors, and none of the settings of
@@ -138,7 +88,7 @@ BEGIN
     IF EXISTS (SELECT FROM pg_catalog.pg_sequence) THEN
         PERFORM sequel.save(moved) FROM (
             SELECT DISTINCT l.relation::regclass AS moved
-                FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_sequence s ON s.seqrelid = l.relation
+                FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_class c ON c.oid = l.relation AND c.relkind = 'S' AND c.relpersistence <> 't'
                 WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock') locked;
     END IF;
 END $$;
@@ -164,6 +114,9 @@ END $$;
 -- writes to each catalog, also those that are rolled back, and resets the counts only between transactions. TRUNCATE changes none of these.
 CREATE OR REPLACE FUNCTION sequel.has_redefined(is_permitted boolean) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
+    -- The last request may have set these, and the session waits both before and after its commit.
+    RESET idle_in_transaction_session_timeout;
+    RESET idle_session_timeout;
     -- The commit would run the query of a cursor WITH HOLD, whose error belongs to no request.
     EXECUTE 'CLOSE ALL';
     PERFORM FROM pg_catalog.unnest('{pg_catalog.pg_attribute, pg_catalog.pg_constraint, pg_catalog.pg_db_role_setting, pg_catalog.pg_depend,
@@ -173,15 +126,13 @@ BEGIN
     IF NOT FOUND THEN RETURN false; END IF;
     IF NOT is_permitted THEN RAISE EXCEPTION 'definitions have changed in a shared transaction or session' USING ERRCODE = 'XXDEF'; END IF;
     DISCARD TEMP;
+    PERFORM sequel.attach(NULL);
     RETURN true;
 END $$;
 
 -- Ends a transaction. The database has to be where the server believes.
 CREATE OR REPLACE FUNCTION sequel.finish(previous bigint, next bigint, at bigint, who bigint[], numbers bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    -- The last request may have set these, and the session waits both before and after its commit.
-    RESET idle_in_transaction_session_timeout;
-    RESET idle_session_timeout;
     PERFORM sequel.save_sequences();
     IF next = previous THEN
         -- A lock makes the commit durable too. A new version of the row would fail the next turn of a session with an older snapshot.
@@ -192,19 +143,6 @@ BEGIN
     IF NOT FOUND THEN RAISE EXCEPTION 'this database is not at position %', previous USING ERRCODE = 'XXSEQ'; END IF;
     INSERT INTO sequel.senders SELECT * FROM unnest(who, numbers)
         ON CONFLICT ON CONSTRAINT senders_pkey DO UPDATE SET number = excluded.number;
-END $$;
-
--- Tells the client of a definition which triggers have begun to draw numbers (numbering.sql).
-CREATE OR REPLACE FUNCTION sequel.warn(triggers text[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    found text;
-    hint text := 'Give what it writes a key that comes from the changed row, or change one row at a time.';
-BEGIN
-    FOR found IN SELECT unnest(triggers) EXCEPT SELECT unnest(nullif(pg_catalog.current_setting('sequel.numbering', true), '')::text[]) ORDER BY 1 LOOP
-        found := format('the trigger %s draws numbers or random values, which may differ on every server if one statement changes several rows', found);
-        IF sequel.current_setting('sequel.strict', true) = 'on' THEN RAISE feature_not_supported USING MESSAGE = found, HINT = hint; END IF;
-        RAISE WARNING USING MESSAGE = found, HINT = hint;
-    END LOOP;
 END $$;
 
 -- The newest results are kept.

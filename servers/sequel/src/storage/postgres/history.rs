@@ -20,6 +20,8 @@ pub(super) struct History {
     began_fresh: bool,
     /// The positions of its first and its last request.
     positions: Option<(u64, u64)>,
+    /// Whether one of them is executed by every server.
+    has_replay: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -45,11 +47,12 @@ impl History {
     }
 
     pub(super) fn begin(&mut self) {
-        (self.began_fresh, self.positions) = (self.session == Session::Fresh, None);
+        (self.began_fresh, self.positions, self.has_replay) = (self.session == Session::Fresh, None, false);
     }
 
     pub(super) fn execute(&mut self, request: &Request, position: u64) {
         self.positions.get_or_insert((position, position)).1 = position;
+        self.has_replay |= request.may_be_recorded();
         // PostgreSQL reports no definitions if `track_counts` is off.
         self.note(is_definition(request));
         if self.session == Session::Fresh {
@@ -75,7 +78,7 @@ impl History {
 
     /// Whether the current transaction has the same outcomes everywhere, even if it changes definitions.
     pub(super) fn may_redefine(&self) -> bool {
-        self.began_fresh && self.positions.is_none_or(|(first, last)| first == last)
+        !self.has_replay || self.began_fresh && self.positions.is_none_or(|(first, last)| first == last)
     }
 
     pub(super) fn has_redefined(&self) -> bool {

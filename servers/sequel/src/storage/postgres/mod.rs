@@ -1,7 +1,7 @@
 //! The PostgreSQL backend.
 //!
-//! [`connect()`] opens a connection whose frames can be relayed unchanged. [`Applier`] is the only connection
-//! that writes; each client has its own read-only connection.
+//! [`connect()`] opens a connection whose frames can be relayed unchanged. [`Applier`] executes the writes
+//! in autocommit and applies the `changes` of other servers. Each client has a connection that writes only in a turn.
 
 mod address;
 mod advisory;
@@ -9,19 +9,21 @@ mod applier;
 mod authentication;
 mod budget;
 mod catalog;
+mod changes;
 mod compare;
 mod connect;
 mod conninfo;
 #[cfg(test)]
 mod fuzz;
-pub(crate) mod hazards;
 mod history;
 mod lock;
+mod overhearing;
 mod parameters;
 mod pipeline;
 mod plans;
 mod postmaster;
 mod prepared;
+pub(crate) mod requirements;
 mod schema;
 mod session;
 mod tls;
@@ -34,8 +36,10 @@ pub(crate) use advisory::Signal;
 pub use applier::Applier;
 pub use budget::Budget;
 pub use catalog::{CatalogCache, Redefinitions};
+pub(crate) use changes::{CAPTURES, COLLECT, Collector, Definition, keep};
 pub use connect::{ConnectError, Connected, cancel, connect};
 pub(crate) use lock::Exclusion;
+pub use overhearing::{Overhearer, Overhearing};
 pub use postmaster::Postmaster;
-pub(crate) use session::{DEFINED, EXACT, FIRST_MARKER, MARKER_CHANNEL, column, search_path};
-pub(crate) use values::seed_text;
+pub(crate) use session::{FINISH, column, finish_values};
+pub(crate) use values::{array, literal, seed_text};

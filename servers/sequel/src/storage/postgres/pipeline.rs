@@ -5,6 +5,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio_util::sync::CancellationToken;
 
+use super::changes::Collector;
 use super::connect::Connected;
 use super::postmaster::{REPLACED, StartTime};
 use super::session::own_text;
@@ -12,7 +13,9 @@ use super::values::{explain, first_column};
 use crate::sql::Statement;
 use crate::storage::DatabaseError;
 use crate::storage::stream::Stream;
-use crate::wire::{Frame, Message, WireError, empty, error_field, frame, frontend, put_text};
+use crate::wire::{
+    Frame, MAX_DATABASE_FRAME, MAX_FRAME, Message, WireError, empty, error_field, frame, frontend, put_text,
+};
 
 /// The maximum number of bytes of rows that are kept for a client until the commit.
 const MAX_ROWS: usize = 64 << 20;
@@ -31,6 +34,8 @@ pub(super) struct Pipeline {
     capture: Vec<Capture>,
     /// Whether every statement is sent with its text, because a request deallocates the prepared ones.
     pub(super) unprepared: bool,
+    /// It gets the rows of the statement with [`Capture::Changes`].
+    pub(super) collector: Option<Collector>,
 }
 
 /// The part of an answer that is kept.
@@ -44,10 +49,12 @@ pub(super) enum Capture {
     Tag,
     /// Everything.
     Rows,
+    /// The rows, which are the changes of the transaction.
+    Changes,
 }
 
 /// The answers to a pipeline.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Answers {
     /// One for each statement that was executed.
     pub(super) done: Vec<Bytes>,
@@ -55,6 +62,7 @@ pub(super) struct Answers {
     pub(super) begun: Bytes,
     /// Why the remaining statements were not executed.
     pub(super) failure: Option<PipelineError>,
+    pub(super) collector: Option<Collector>,
 }
 
 #[derive(Debug)]
@@ -175,6 +183,8 @@ pub(super) struct Link {
     pub(super) start_time: StartTime,
     /// Breaks the connection: a host that is gone would leave it open for minutes.
     pub(super) replaced: CancellationToken,
+    /// What it has received on the channels that it listens to.
+    pub(super) notifications: Vec<Frame>,
 }
 
 impl Link {
@@ -186,6 +196,7 @@ impl Link {
             cancel: [CANCEL, key].concat().into(),
             start_time: StartTime::default(),
             replaced: CancellationToken::new(),
+            notifications: Vec::new(),
         }
     }
 
@@ -196,9 +207,9 @@ impl Link {
 
     /// Sends a pipeline, and waits until PostgreSQL is ready again.
     pub(super) async fn exchange(&mut self, pipeline: Pipeline) -> Answers {
-        let Pipeline { mut out, capture, .. } = pipeline;
+        let Pipeline { mut out, capture, collector, .. } = pipeline;
         empty(&mut out, b'S');
-        self.send(out, capture).await
+        self.send(out, Reading { capture, collector, ..Reading::default() }).await
     }
 
     /// Executes internal statements, and returns the first column of each one's rows.
@@ -219,7 +230,7 @@ impl Link {
     pub(super) async fn query(&mut self, sql: &str) -> Option<PipelineError> {
         let mut out = BytesMut::new();
         frame(&mut out, b'Q', |out| put_text(out, sql));
-        self.send(out, Vec::new()).await.failure
+        self.send(out, Reading::default()).await.failure
     }
 
     /// Ends the session.
@@ -244,9 +255,7 @@ impl Link {
         }
     }
 
-    async fn send(&mut self, mut out: BytesMut, capture: Vec<Capture>) -> Answers {
-        let mut reading =
-            Reading { capture, done: Vec::new(), current: BytesMut::new(), too_many: false, refused: None };
+    async fn send(&mut self, mut out: BytesMut, mut reading: Reading) -> Answers {
         // The remaining bytes of an oversized message. Every server receives it, so it must not break the
         // connection.
         let mut unwanted = 0_usize;
@@ -255,11 +264,16 @@ impl Link {
                 let skipped = unwanted.min(self.buffer.len());
                 self.buffer.advance(skipped);
                 unwanted -= skipped;
-                match Frame::take(&mut self.buffer) {
+                // No row of the changes may be left out.
+                let limit =
+                    if reading.capture() == Capture::Changes { MAX_DATABASE_FRAME } else { MAX_FRAME };
+                match Frame::take_within(&mut self.buffer, limit) {
                     Ok(Some(frame)) if frame.tag() == b'Z' => {
                         let failure = reading.refused.map(PipelineError::Refused);
-                        return Answers { done: reading.done, begun: reading.current.freeze(), failure };
+                        let Reading { done, current, collector, .. } = reading;
+                        return Answers { done, begun: current.freeze(), failure, collector };
                     }
+                    Ok(Some(frame)) if frame.tag() == b'A' => self.notifications.push(frame),
                     Ok(Some(frame)) => reading.take(frame),
                     Ok(None) => break,
                     Err(WireError::Length(length)) if length > 4 && matches!(self.buffer[0], b'D' | b'N') => {
@@ -287,7 +301,9 @@ impl Link {
 }
 
 /// The answers so far.
+#[derive(Default)]
 struct Reading {
+    collector: Option<Collector>,
     capture: Vec<Capture>,
     done: Vec<Bytes>,
     current: BytesMut,
@@ -296,9 +312,16 @@ struct Reading {
 }
 
 impl Reading {
+    fn capture(&self) -> Capture {
+        self.capture.get(self.done.len()).copied().unwrap_or(Capture::Nothing)
+    }
+
     fn take(&mut self, frame: Frame) {
-        let capture = self.capture.get(self.done.len()).copied().unwrap_or(Capture::Nothing);
+        let capture = self.capture();
         match frame.tag() {
+            b'D' if capture == Capture::Changes => {
+                self.collector.iter_mut().for_each(|own| own.take(frame.body()))
+            }
             b'E' => self.refused = Some(frame),
             b'D' if capture == Capture::Rows && self.current.len() + frame.bytes().len() > MAX_ROWS => {
                 self.too_many = true;
@@ -332,6 +355,6 @@ impl Reading {
             .as_ref()
             .and_then(|frame| error_field(frame.body(), b'M'))
             .map_or(reason, ToOwned::to_owned);
-        Answers { done: self.done, begun: Bytes::new(), failure: Some(PipelineError::Lost(reason)) }
+        Answers { done: self.done, failure: Some(PipelineError::Lost(reason)), ..Answers::default() }
     }
 }

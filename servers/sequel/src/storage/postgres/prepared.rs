@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 
 use super::pipeline::{Capture, Pipeline, Source};
-use crate::sql::{Statement, Tokens, begins_with};
+use crate::sql::{Statement, Tokens, begins_with, has_clock_word};
 
 /// The capacity of the statement cache. It is cleared when full.
 const MAX_PREPARED: usize = 500;
 
 /// The maximum length of a cached statement, in bytes. Longer ones rarely recur.
-const MAX_PREPARED_BYTES: usize = 4 * 1024;
+const MAX_PREPARED_BYTES: usize = 32 * 1024;
 
 /// A statement, the types of its parameters, and the settings with which it is read: a time in its text
 /// depends on the time zone.
@@ -47,13 +47,6 @@ impl Prepared {
             self.redefined = true;
             self.forget_all();
         }
-        // PostgreSQL 17 lets a transaction use a value that it adds to a new enum, unless it has a savepoint.
-        // Whether a request has one differs between servers, so this statement always does.
-        if self.redefined && may_add_enum_value(&statement.sql) {
-            pipeline.execute("nest", &[], Capture::Nothing);
-            pipeline.execute_for_client(Source::New(""), statement, capture);
-            return pipeline.execute("unnest", &[], Capture::Nothing);
-        }
         // A statement without parameters has its values inline, and rarely recurs.
         if self.redefined
             || pipeline.unprepared
@@ -73,6 +66,10 @@ impl Prepared {
                 pipeline.execute_for_client(Source::New(""), statement, capture);
             }
             Some(Some(name)) => pipeline.execute_for_client(Source::Prepared(name), statement, capture),
+            // PostgreSQL reads such a literal when it parses the statement.
+            Some(None) if has_clock_word(&statement.sql) => {
+                pipeline.execute_for_client(Source::New(""), statement, capture);
+            }
             Some(unnamed) => {
                 self.names += 1;
                 let name = unnamed.insert(format!("client {}", self.names));
@@ -97,14 +94,7 @@ fn ends_transaction(sql: &str) -> bool {
     begins_with(sql, &["abort", "commit", "end", "rollback"]) && !Tokens::of(sql).have(&["to"])
 }
 
-fn may_add_enum_value(sql: &str) -> bool {
-    begins_with(sql, &["alter", "call", "do"]) && {
-        let text = sql.to_ascii_lowercase();
-        ["type", "add", "value"].iter().all(|word| text.contains(word))
-    }
-}
-
 /// Whether a statement only reads and writes rows, so that it changes no definition.
 fn is_plain(sql: &str) -> bool {
-    begins_with(sql, &["insert", "update", "delete", "merge", "select", "with"])
+    begins_with(sql, &["call", "insert", "update", "delete", "merge", "select", "with"])
 }

@@ -1,29 +1,35 @@
 //! The initial settings and statements of sequeld's own PostgreSQL sessions.
 
 use super::address::Address;
+use super::changes::COLLECT;
 use super::connect::{ConnectError, Connected, connect};
 use super::pipeline::{Link, Pipeline};
 use super::postmaster::StartTime;
+use crate::core::Progress;
 use crate::sql::DEFAULT_SETTINGS;
 use crate::storage::DatabaseError;
 
-/// The setting of a request that lists the custom settings which its session has, even if they are empty.
-pub(crate) const DEFINED: &str = "sequel.defined";
+/// The statement that stores the progress, with the values of [`finish_values`].
+pub(crate) const FINISH: &str = "SELECT sequel.finish($1, $2, $3, $4, $5)";
 
-/// The setting of a request with which `current_setting()` goes by that list. It lists the settings that the
-/// request may define unnoticed. A stored request may lack it (`sequel.empty_setting()`).
-pub(crate) const EXACT: &str = "sequel.exact";
-
-/// The setting of a request that names the channel for the markers around its notifications, and their payloads.
-pub(crate) const MARKER_CHANNEL: &str = "sequel.channel";
-pub(crate) const FIRST_MARKER: &str = "first";
-pub(super) const LAST_MARKER: &str = "last";
+/// The values with which a database at the position `previous` stores this progress.
+pub(crate) fn finish_values(previous: u64, progress: &Progress) -> [String; 5] {
+    let array = |numbers: Vec<String>| format!("{{{}}}", numbers.join(","));
+    let senders = array(progress.senders.keys().map(|sender| sender.cast_signed().to_string()).collect());
+    let numbers = array(progress.senders.values().map(ToString::to_string).collect());
+    [previous.to_string(), progress.position.to_string(), progress.time.to_string(), senders, numbers]
+}
 
 /// Internal statements, by their prepared names.
 const OWN: &[(&str, &str)] = &[
     ("begin", "BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE"),
-    ("restore", "SELECT sequel.evict(), sequel.restore_sequences()"),
-    ("set back", "SELECT sequel.set_back($1)"),
+    ("evict", "SELECT sequel.evict($1)"),
+    ("restore", "SELECT sequel.restore_sequences()"),
+    ("keep draws", "SELECT sequel.set_sequences(sequel.drawn(true))"),
+    ("account", "SELECT sequel.account()"),
+    ("admit", "SELECT sequel.admit($1, $2, $3)"),
+    ("collect", COLLECT),
+    ("attach", "SELECT sequel.attach(NULL)"),
     ("context", "SELECT sequel.context($1, $2, $3, $4)"),
     ("forget", "SELECT sequel.forget_sequences()"),
     ("savepoint", "SAVEPOINT sequel"),
@@ -44,7 +50,6 @@ const OWN: &[(&str, &str)] = &[
         "SELECT pg_catalog.set_config('sequel.time', $1, true), pg_catalog.set_config('application_name', '', true)",
     ),
     ("redefined", "SELECT sequel.has_redefined($1)"),
-    ("mark", "SELECT pg_catalog.pg_notify($1, $2)"),
     ("defer", "SELECT sequel.defer()"),
     ("immediate", "SET CONSTRAINTS ALL IMMEDIATE"),
     ("replan", "DISCARD PLANS"),
@@ -55,7 +60,7 @@ const OWN: &[(&str, &str)] = &[
     ("recall", "SELECT reply FROM sequel.named WHERE name = $1 AND position >= $2"),
     ("name", "SELECT sequel.name($1, $2, $3, $4)"),
     ("owner", "RESET SESSION AUTHORIZATION"),
-    ("finish", "SELECT sequel.finish($1, $2, $3, $4, $5)"),
+    ("finish", FINISH),
     ("synced", "SET LOCAL synchronous_commit = on"),
     ("commit", "COMMIT"),
     ("rollback", "ROLLBACK"),
@@ -86,15 +91,6 @@ const SESSION: &[(&str, &str)] = &[
     ("plan_cache_mode", "force_generic_plan"),
 ];
 
-/// The search path in which sequeld's functions override PostgreSQL's.
-pub(crate) fn search_path(of_client: &str) -> String {
-    match of_client.find("pg_catalog") {
-        Some(at) => format!("{}sequel, {}", &of_client[..at], &of_client[at..]),
-        None if of_client.trim().is_empty() => "sequel, pg_catalog".to_owned(),
-        None => format!("{of_client}, sequel, pg_catalog"),
-    }
-}
-
 /// Opens a session with these settings. PostgreSQL shows `name` as its application.
 pub(super) async fn open(address: &Address, name: &str) -> Result<Link, DatabaseError> {
     let mut settings: Vec<(String, String)> = DEFAULT_SETTINGS
@@ -106,7 +102,8 @@ pub(super) async fn open(address: &Address, name: &str) -> Result<Link, Database
     settings.retain(|(name, _)| {
         !matches!(name.as_str(), "search_path" | "application_name" | "session_replication_role")
     });
-    settings.push(("search_path".to_owned(), search_path("\"$user\", public")));
+    // The requests of 0.3.0 rely on the functions of sequeld that override PostgreSQL's.
+    settings.push(("search_path".to_owned(), "\"$user\", public, sequel, pg_catalog".to_owned()));
     settings.push(("application_name".to_owned(), name.to_owned()));
     let mut connected = connect(address, &settings).await;
     // Older versions refuse the name, and RESET ALL keeps only the settings that a session began with.

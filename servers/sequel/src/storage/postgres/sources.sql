@@ -1,5 +1,5 @@
--- All code that a statement can run, as `Source` of sql/reach.rs, and the names by type, as `Types` of sql/casts.rs. Where one definition
--- leads to another without code, the text is a statement that would do the same.
+-- All code that a statement can run, as `Source` of sql/reach.rs, and the names of types. Where one definition leads to another without code,
+-- the text is a statement that would do the same.
 WITH own AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'sequel')
 ), relations AS (
@@ -11,7 +11,8 @@ WITH own AS (
     SELECT r.ev_class, CASE WHEN r.ev_type = '1' AND c.relkind = 'v' THEN 'mention' ELSE 'write' END, pg_get_ruledef(r.oid)
         FROM pg_rewrite r JOIN relations c ON c.oid = r.ev_class
     UNION ALL SELECT polrelid, 'mention', concat_ws(' ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy
-    UNION ALL SELECT tgrelid, 'write', pg_get_triggerdef(oid) FROM pg_trigger WHERE NOT tgisinternal
+    UNION ALL SELECT tgrelid, 'write', pg_get_triggerdef(oid) FROM pg_trigger
+        WHERE NOT tgisinternal AND tgname NOT IN ('sequel_rows', 'sequel_truncate')
     UNION ALL SELECT adrelid, 'write', pg_get_expr(adbin, adrelid) FROM pg_attrdef
     UNION ALL SELECT conrelid, 'write', pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'c' AND conrelid <> 0
     UNION ALL SELECT attrelid, 'write', atttypid::regtype::text FROM pg_attribute WHERE atttypid >= 16384
@@ -20,25 +21,19 @@ WITH own AS (
     UNION ALL SELECT inhparent, 'write', 'DELETE FROM ' || inhrelid::regclass FROM pg_inherits
     UNION ALL SELECT DISTINCT r.ev_class, 'write', 'DELETE FROM ' || d.refobjid::regclass FROM pg_rewrite r
         JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass WHERE r.oid >= 16384
-), sources (name, runs_on, text, has_own_path) AS (
+), sources (name, runs_on, text) AS (
     SELECT proname, 'call', concat_ws('; ', pg_get_function_arguments(oid), 'RETURNS ' || pg_get_function_result(oid),
                 CASE WHEN lanname NOT IN ('sql', 'plpgsql') THEN 'EXECUTE' END,
                 CASE WHEN proconfig::text LIKE '%client\_min\_messages=%' THEN 'SET LOCAL client_min_messages' END,
                 'SET LOCAL lock_timeout = ' || quote_literal(substring(proconfig::text FROM '\mlock_timeout=(\w+)')),
-                coalesce(pg_get_function_sqlbody(oid), prosrc)),
-            coalesce(proconfig::text LIKE '%search\_path=%' OR pg_get_function_sqlbody(oid) ~ '(?<!sequel[.])set_config', false)
+                coalesce(pg_get_function_sqlbody(oid), prosrc))
         FROM functions
-    UNION ALL SELECT relname, runs_on, text, text ~ '(?<!sequel[.])set_config' FROM of_relations JOIN relations ON oid = relation
-    UNION ALL SELECT t.typname, 'mention', concat_ws(' ', t.typbasetype::regtype, t.typdefault, pg_get_constraintdef(k.oid)), false
+    UNION ALL SELECT relname, runs_on, text FROM of_relations JOIN relations ON oid = relation
+    UNION ALL SELECT t.typname, 'mention', concat_ws(' ', t.typbasetype::regtype, t.typdefault, pg_get_constraintdef(k.oid))
         FROM pg_type t LEFT JOIN pg_constraint k ON k.contypid = t.oid WHERE t.typtype = 'd' AND t.typnamespace IN (TABLE own)
-    UNION ALL SELECT p.proname, 'call', f.call, false
+    UNION ALL SELECT p.proname, 'call', f.call
         FROM pg_aggregate a JOIN pg_proc p ON p.oid = a.aggfnoid JOIN functions f ON f.oid IN (a.aggtransfn, a.aggfinalfn) WHERE p.oid >= 16384
-    UNION ALL SELECT '', 'any', call, false FROM functions WHERE oid IN (SELECT oprcode::oid FROM pg_operator UNION ALL SELECT castfunc FROM pg_cast)
-), columns AS (
-    SELECT DISTINCT a.attname, t.typcategory FROM relations c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
-        JOIN pg_type t ON t.oid = a.atttypid
+    UNION ALL SELECT '', 'any', call FROM functions WHERE oid IN (SELECT oprcode::oid FROM pg_operator UNION ALL SELECT castfunc FROM pg_cast)
 )
-SELECT json_build_array(ARRAY(SELECT to_json(s) FROM sources s WHERE text IS NOT NULL), json_build_object(
-    'texts', ARRAY(SELECT attname FROM columns WHERE typcategory = 'S'),
-    'times', ARRAY(SELECT attname FROM columns WHERE typcategory = 'D'),
-    'domains', ARRAY(SELECT typname FROM pg_type WHERE typtype = 'd' AND typcategory = 'D')))
+SELECT json_build_array(ARRAY(SELECT to_json(s) FROM sources s WHERE text IS NOT NULL),
+    (SELECT coalesce(json_object_agg(oid, format_type(oid, NULL)), '{}') FROM pg_type WHERE oid >= 16384))

@@ -1,22 +1,11 @@
--- The functions for transactions that clients hold open (core/turn.rs).
+-- The functions for turns (core/turn.rs).
 --
 -- A session locks the row of sequel.applied while it writes in its turn. That keeps it apart from the applier, which would otherwise
 -- draw from the same sequences.
 
--- As search_path() in session.rs.
-CREATE OR REPLACE FUNCTION sequel.with_own_functions(path text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN path LIKE '%pg\_catalog%' THEN pg_catalog.regexp_replace(path, 'pg_catalog', 'sequel, pg_catalog')
-        WHEN pg_catalog.btrim(path) = '' THEN 'sequel, pg_catalog' ELSE path || ', sequel, pg_catalog' END
-$$;
-
--- In a client's session, before a write that follows other statements. Returns the time of the transaction.
-CREATE OR REPLACE FUNCTION sequel.resume(fence bigint, seed float8, is_first boolean, request text) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-    own text := pg_catalog.current_setting('role');
-    path text := pg_catalog.current_setting('search_path');
-    ignored text;
+-- In a client's session, at the start of its turn and after each rollback to a savepoint.
+CREATE OR REPLACE FUNCTION sequel.fence(fence bigint, request text) RETURNS void LANGUAGE plpgsql SET role = 'none' AS $$
 BEGIN
-    IF own <> 'none' THEN ignored := pg_catalog.set_config('role', 'none', true); END IF;
     PERFORM FROM sequel.applied WHERE time = fence FOR SHARE;
     IF NOT FOUND THEN
         RAISE serialization_failure USING MESSAGE = 'could not serialize access due to concurrent update';
@@ -26,27 +15,26 @@ BEGIN
             RAISE duplicate_object USING MESSAGE = 'a write with this sequel.request was executed before';
         END IF;
     END IF;
-    IF own <> 'none' THEN ignored := pg_catalog.set_config('role', own, true); END IF;
-    IF is_first THEN DISCARD SEQUENCES; END IF;
-    ignored := pg_catalog.setseed(seed);
-    ignored := pg_catalog.set_config('sequel.time', pg_catalog.to_json(pg_catalog.now()) #>> '{}', true);
-    ignored := pg_catalog.set_config('sequel.own_path', path, true);
-    path := sequel.with_own_functions(path);
-    ignored := pg_catalog.set_config('sequel.write_path', pg_catalog.set_config('search_path', path, true), true);
-    RETURN extract(epoch FROM pg_catalog.now()) * 1000000;
+    PERFORM sequel.account();
 END $$;
 
--- Before the next statement that is no write. It must not see the tables of the schema sequel.
-CREATE OR REPLACE FUNCTION sequel.pause() RETURNS void LANGUAGE plpgsql AS $$
+-- In that session, before its changes are collected. Nothing may fail or change rows from then on, and the log makes the commit durable.
+CREATE OR REPLACE FUNCTION sequel.begin_commit() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    ignored text := pg_catalog.set_config('sequel.time', '', true);
+    ignored text;
 BEGIN
-    IF pg_catalog.current_setting('search_path') = pg_catalog.current_setting('sequel.write_path', true) THEN
-        ignored := pg_catalog.set_config('search_path', pg_catalog.current_setting('sequel.own_path'), true);
+    SET CONSTRAINTS ALL IMMEDIATE;
+    IF EXISTS (SELECT FROM pg_catalog.pg_cursor() WHERE is_holdable AND creation_time >= pg_catalog.now()) THEN
+        RAISE feature_not_supported USING MESSAGE = 'a transaction that writes cannot have a cursor WITH HOLD',
+            HINT = 'Declare it in a transaction of its own, or without HOLD.';
     END IF;
+    ignored := pg_catalog.set_config('role', 'none', true);
+    ignored := pg_catalog.set_config('statement_timeout', '0', true);
+    ignored := pg_catalog.set_config('idle_in_transaction_session_timeout', '0', true);
+    ignored := pg_catalog.set_config('synchronous_commit', 'off', true);
 END $$;
 
--- In the applier, where the session has called resume().
+-- In the applier, before a statement of a script that has a context.
 CREATE OR REPLACE FUNCTION sequel.context(at text, seed float8, names text[], settings text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     numbering text;
@@ -109,7 +97,7 @@ BEGIN
     RETURN nullif(states, '[]');
 END $$;
 
--- Takes the place of writes that were rolled back, so that their numbers are not given again. Returns its argument.
+-- Gives sequences these states. Returns its argument.
 CREATE OR REPLACE FUNCTION sequel.set_sequences(states text) RETURNS text LANGUAGE plpgsql STRICT AS $$
 DECLARE
     own text := pg_catalog.current_setting('role');
@@ -128,29 +116,17 @@ BEGIN
     RETURN states;
 END $$;
 
--- restore_sequences() for the sequences among these relations.
-CREATE OR REPLACE FUNCTION sequel.set_back(relations oid[]) RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    own text := pg_catalog.current_setting('role');
-    saved record;
-BEGIN
-    FOR saved IN SELECT s.* FROM sequel.sequences s JOIN pg_catalog.pg_sequence q ON q.seqrelid = s.sequence
-            WHERE q.seqrelid = ANY (relations) LOOP
-        PERFORM pg_catalog.set_config('role', sequel.role_for(saved.sequence, 'UPDATE'), true);
-        PERFORM pg_catalog.setval(saved.sequence, saved.value, saved.called);
-        PERFORM pg_catalog.set_config('role', own, true);
-    END LOOP;
-END $$;
-
--- Terminates a session that is still writing in a turn, and keeps it out until this transaction ends.
-CREATE OR REPLACE FUNCTION sequel.evict() RETURNS void LANGUAGE plpgsql AS $$
+-- Terminates a session that is still writing in a turn, and keeps it out until this transaction ends. It may have committed.
+CREATE OR REPLACE FUNCTION sequel.evict(previous bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM FROM sequel.applied FOR UPDATE SKIP LOCKED;
-    IF FOUND THEN RETURN; END IF;
-    PERFORM pg_catalog.pg_terminate_backend(l.pid) FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
-        WHERE d.datname = pg_catalog.current_database() AND l.relation = 'sequel.applied'::regclass AND l.mode = 'RowShareLock'
-            AND l.pid <> pg_catalog.pg_backend_pid();
-    PERFORM FROM sequel.applied FOR UPDATE;
+    IF NOT FOUND THEN
+        PERFORM pg_catalog.pg_terminate_backend(l.pid) FROM pg_catalog.pg_locks l JOIN pg_catalog.pg_database d ON d.oid = l.database
+            WHERE d.datname = pg_catalog.current_database() AND l.relation = 'sequel.applied'::regclass AND l.mode = 'RowShareLock'
+                AND l.pid <> pg_catalog.pg_backend_pid();
+    END IF;
+    PERFORM FROM sequel.applied WHERE position = previous FOR UPDATE;
+    IF NOT FOUND THEN RAISE EXCEPTION 'this database is not at position %', previous USING ERRCODE = 'XXSEQ'; END IF;
 END $$;
 
 -- In a session that waits for its turn, or for an advisory lock. PostgreSQL cannot see that wait, and so misses a deadlock with an earlier write. The writer is

@@ -27,8 +27,13 @@ pub(crate) fn seed_text(seed: u64) -> String {
     ((seed >> 11) as f64 / (1_u64 << 53) as f64).to_string()
 }
 
+/// A literal that PostgreSQL reads alike under all settings.
+pub(crate) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
 /// An array of texts in PostgreSQL's notation.
-pub(super) fn array<'a>(texts: impl Iterator<Item = &'a str>) -> String {
+pub(crate) fn array<'a>(texts: impl Iterator<Item = &'a str>) -> String {
     let quoted: Vec<String> =
         texts.map(|text| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))).collect();
     format!("{{{}}}", quoted.join(","))

@@ -1,4 +1,5 @@
-//! The writing connection. It has its own thread, because SQLite's calls block on the disk.
+//! The two connections that write: one executes the writes of clients, and one applies the log. They have a
+//! thread, because SQLite's calls block on the disk.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -10,8 +11,9 @@ use rusqlite::{Connection, InterruptHandle, OptionalExtension as _, ffi};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
+use super::changes::add_hash;
 use super::checks::Checks;
-use super::deferred::{self, CommitGuard};
+use super::deferred;
 use super::functions::{self, RequestContext};
 use super::guard::{Guard, Purpose};
 use super::lock::Lock;
@@ -35,7 +37,7 @@ const POSITIONS: &str = "
     CREATE INDEX _sequel_named_position ON _sequel_named (position);
     COMMIT;";
 
-/// The one connection that changes a SQLite database.
+/// The connections that change a SQLite database.
 #[derive(Debug)]
 pub struct Applier {
     path: PathBuf,
@@ -50,7 +52,7 @@ struct Worker {
     commands: mpsc::Sender<Command>,
     /// Closes when the thread has exited and closed the database.
     ended: oneshot::Receiver<()>,
-    interrupt: Arc<InterruptHandle>,
+    interrupt: Arc<[InterruptHandle; 2]>,
 }
 
 impl fmt::Debug for Worker {
@@ -60,7 +62,7 @@ impl fmt::Debug for Worker {
 }
 
 /// Reports whether the thread has opened the database.
-type Opened = oneshot::Sender<Result<(Identity, InterruptHandle), DatabaseError>>;
+type Opened = oneshot::Sender<Result<(Identity, [InterruptHandle; 2]), DatabaseError>>;
 
 enum Command {
     Adopt(String, oneshot::Sender<rusqlite::Result<()>>),
@@ -143,7 +145,7 @@ impl Database for Applier {
     fn interrupter(&self) -> Option<Interrupter> {
         let handle = Arc::clone(&self.worker.as_ref()?.interrupt);
         Some(Box::new(move || {
-            handle.interrupt();
+            handle.iter().for_each(InterruptHandle::interrupt);
             Box::pin(std::future::ready(()))
         }))
     }
@@ -184,16 +186,15 @@ fn work(
     mut commands: mpsc::Receiver<Command>,
 ) -> Result<(), DatabaseError> {
     let refuse = |error| refusal(path, &error);
-    let (mut connection, guard, present) = open(path).map_err(refuse)?;
-    let checks = Checks::new(&present);
-    checks.install(&mut connection).map_err(refuse)?;
+    let (connection, other, parts) = open(path, Purpose::Ordered).map_err(refuse)?;
     let identity = identity(&connection).map_err(refuse)?;
-    let other = deferred::attach(&connection).map_err(refuse)?;
-    let commit_guard = CommitGuard::new(&other).map_err(refuse)?;
-    let mut writer = Writer::new(&connection, commit_guard, guard, present, checks).map_err(refuse)?;
+    let (executing, its_other, its_parts) = open(path, Purpose::Local).map_err(refuse)?;
+    let mut follower = Writer::new(&connection, &other, parts, None).map_err(refuse)?;
+    let mut executor = Writer::new(&executing, &its_other, its_parts, Some(&connection)).map_err(refuse)?;
+    let mut is_executing = false;
     let file = file(path);
     if let Some(opened) = opened.take() {
-        let _ = opened.send(Ok((identity, connection.get_interrupt_handle())));
+        let _ = opened.send(Ok((identity, [&connection, &executing].map(Connection::get_interrupt_handle))));
     }
     while let Some(command) = commands.blocking_recv() {
         match command {
@@ -204,6 +205,10 @@ fn work(
                 // SQLite would keep writing to an unlinked file.
                 let is_lost = matches!(steps.first(), Some(Step::Begin { durable: true, .. }))
                     && self::file(path) != file;
+                if let Some(Step::Begin { executes, .. }) = steps.first() {
+                    is_executing = *executes;
+                }
+                let writer = if is_executing { &mut executor } else { &mut follower };
                 let outcome = if is_lost {
                     lost("the database's file was moved or deleted")
                 } else {
@@ -226,7 +231,11 @@ fn lost(reason: &str) -> Outcome {
     Outcome { steps: 0, results: Vec::new(), failure: Some(Failure::Lost(reason.to_owned())) }
 }
 
-fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, RequestContext)> {
+/// Opens a connection, and the one that guards its commits.
+fn open(
+    path: &Path,
+    purpose: Purpose,
+) -> rusqlite::Result<(Connection, Connection, (Guard, RequestContext, Checks))> {
     let mut connection = Connection::open(path)?;
     let mode: String = connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
@@ -240,11 +249,15 @@ fn open(path: &Path) -> rusqlite::Result<(Connection, Guard, RequestContext)> {
     // A quoted unknown column would be treated as a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
     connection.execute_batch(super::writer::CREATE_SCRATCH)?;
-    let guard = Guard::install(&mut connection, Purpose::Ordered)?;
+    let guard = Guard::install(&mut connection, purpose)?;
     let present = RequestContext::default();
     functions::add(&connection, &present)?;
     functions::replace(&connection, &present, &guard.reason())?;
-    Ok((connection, guard, present))
+    add_hash(&connection)?;
+    let checks = Checks::new(&present);
+    checks.install(&mut connection)?;
+    let other = deferred::attach(&connection)?;
+    Ok((connection, other, (guard, present, checks)))
 }
 
 fn identity(connection: &Connection) -> rusqlite::Result<Identity> {

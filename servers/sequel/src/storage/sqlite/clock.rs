@@ -112,6 +112,7 @@ impl Clock {
             return Ok(Value::Text(part.to_owned()));
         }
         if let Some(Value::Text(zone)) = arguments.iter().find(|argument| is(argument, &["localtime", "utc"]))
+            && self.present.is_replayed()
         {
             let message =
                 format!("'{zone}' is the time zone of one server, and others may have a different one");

@@ -55,6 +55,8 @@ pub(super) enum Command {
     Resume(Resume),
     /// Makes it read-only again.
     Pause,
+    /// Returns the changes of its turn, and rolls them back.
+    Collect,
     /// Does nothing, with this tag.
     Nothing(&'static str),
 }
@@ -105,6 +107,7 @@ impl Command {
                 let at = if tokens.is(1, "prepare") { 2 } else { 1 };
                 Self::Deallocate((!tokens.is(at, "all")).then(|| name(&tokens, at)))
             }
+            "sequel" if tokens.is(1, "collect") => Self::Collect,
             "sequel" => Resume::of(&tokens).map_or(Self::Pause, Self::Resume),
             "unlisten" => Self::Nothing("UNLISTEN"),
             "copy" if tokens.is(1, "sequel") && tokens.is(3, "backup") && tokens.is(4, "to") => Self::Backup,

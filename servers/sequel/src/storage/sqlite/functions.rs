@@ -1,6 +1,7 @@
-//! Functions whose results come from the request, so that they are the same in every database.
+//! Functions whose results come from the request. A request of 0.3.0 has one time and one seed in every database.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use parking_lot::{Mutex, MutexGuard};
 use rusqlite::Connection;
@@ -21,8 +22,8 @@ pub(super) struct RequestContext(Arc<Mutex<State>>);
 pub(super) struct State {
     /// Microseconds since 1970.
     pub(super) time: i64,
-    /// The state of the generator of random values.
-    random: u64,
+    /// The state of the generator of random values, if every server executes the request.
+    random: Option<u64>,
     /// The rows that the request has changed up to this statement.
     pub(super) changes: i64,
     /// Whether a date function has used `'now'`.
@@ -32,7 +33,19 @@ pub(super) struct State {
 impl RequestContext {
     /// A request begins.
     pub(super) fn begin(&self, moment: Moment) {
-        *self.lock() = State { time: moment.time, random: moment.seed, ..State::default() };
+        *self.lock() = State { time: moment.time, random: Some(moment.seed), ..State::default() };
+    }
+
+    /// A transaction begins that only this server executes.
+    pub(super) fn begin_now(&self) {
+        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        *self.lock() =
+            State { time: i64::try_from(since.as_micros()).unwrap_or(i64::MAX), ..State::default() };
+    }
+
+    /// Whether every server executes the request, so that nothing in it may depend on one.
+    pub(super) fn is_replayed(&self) -> bool {
+        self.lock().random.is_some()
     }
 
     /// Runs a query that leaves the request's random values untouched. Also returns whether it has used `'now'`.
@@ -48,10 +61,11 @@ impl RequestContext {
 }
 
 impl State {
-    /// The next random number: SplitMix64, which is the same in all versions of sequeld.
+    /// The next random number. From a seed it is SplitMix64, which is the same in all versions of sequeld.
     fn draw(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let Some(state) = &mut self.random else { return rand::random() };
+        *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
     }

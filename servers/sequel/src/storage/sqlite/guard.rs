@@ -71,9 +71,9 @@ const NON_DETERMINISTIC: &[&str] = &[
 /// The origin of the statements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// The log: every server does the same.
+    /// The log, from which every server executes them.
     Ordered,
-    /// A client that reads.
+    /// A client of this server.
     Local,
 }
 
@@ -189,6 +189,10 @@ fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
             }
             Some(refused_pragma(pragma_name))
         }
+        _ if creates_temporary(context) => refuse(
+            "temporary tables are not supported with SQLite",
+            "Use a CTE (WITH … AS), or an ordinary table with a column for the session.",
+        ),
         _ if purpose == Purpose::Local => None,
         AuthAction::Function { function_name }
             if NON_DETERMINISTIC.iter().any(|name| name.eq_ignore_ascii_case(function_name)) =>
@@ -207,10 +211,6 @@ fn violation(context: &AuthContext<'_>, purpose: Purpose) -> Option<Message> {
         AuthAction::CreateVtable { module_name, .. } if module_name.eq_ignore_ascii_case("dbstat") => {
             refuse("dbstat is non-deterministic", "Query the table dbstat, which needs no definition.")
         }
-        _ if creates_temporary(context) => refuse(
-            "temporary tables are not supported, because only one session would have them",
-            "Use a CTE (WITH … AS), or an ordinary table with a column for the session.",
-        ),
         _ => None,
     }
 }

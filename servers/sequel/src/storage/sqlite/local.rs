@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -11,6 +11,7 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
 
+use super::changes::Capture;
 use super::checks::Checks;
 use super::functions::{self, RequestContext, VOLATILE};
 use super::guard::{Guard, Purpose, Reason};
@@ -31,6 +32,9 @@ pub(super) struct Shared {
     pub(super) present: RequestContext,
     pub(super) guard: Guard,
     pub(super) checks: Checks,
+    pub(super) capture: Arc<Mutex<Capture>>,
+    /// Without this, a commit of the writable connection becomes a rollback.
+    pub(super) may_commit: Arc<AtomicBool>,
     /// When the `statement_timeout` of the running statement expires.
     deadline: Arc<Mutex<Option<Instant>>>,
     /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
@@ -68,6 +72,14 @@ impl Shared {
         is_late
     }
 
+    /// Does work of sequeld's own, to which the guard does not apply.
+    pub(super) fn unguarded<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.guard.watch(false);
+        let done = work();
+        self.guard.watch(true);
+        done
+    }
+
     pub(super) fn settings(&self) -> MutexGuard<'_, Settings> {
         self.settings.lock()
     }
@@ -79,6 +91,8 @@ pub(super) fn open(path: &Path, process: i32, settings: Settings) -> rusqlite::R
     let shared = Shared {
         settings: Arc::new(Mutex::new(settings)),
         checks: Checks::new(&present),
+        capture: Arc::default(),
+        may_commit: Arc::default(),
         present,
         deadline: Arc::default(),
         guard: Guard::default(),
@@ -91,14 +105,16 @@ pub(super) fn open(path: &Path, process: i32, settings: Settings) -> rusqlite::R
     Ok((connection, shared))
 }
 
-/// Opens a database for the writes of a turn. Every commit on this connection becomes a rollback.
+/// Opens a database for the writes of a turn.
 pub(super) fn open_writable(path: &Path, shared: &Shared) -> rusqlite::Result<Connection> {
     let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, shared)?;
     connection.execute_batch(CREATE_SCRATCH)?;
-    connection.commit_hook(Some(|| true))?;
+    shared.capture.lock().install(&connection)?;
     shared.checks.install(&mut connection)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     functions::replace(&connection, &shared.present, &shared.guard.reason())?;
+    let may_commit = Arc::clone(&shared.may_commit);
+    connection.commit_hook(Some(move || !may_commit.load(Ordering::Relaxed)))?;
     Ok(connection)
 }
 

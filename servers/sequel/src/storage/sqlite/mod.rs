@@ -7,6 +7,7 @@
 mod applier;
 mod backup;
 mod casts;
+mod changes;
 mod checks;
 mod clock;
 mod commands;
@@ -48,7 +49,8 @@ mod client;
 mod session_tests;
 
 pub use applier::Applier;
+pub use changes::changes;
 pub use pragmas::Pragmas;
-pub use session_state::{LOCK_TIMEOUT, check_session_statement};
+pub use session_state::{TIMEOUTS, check_session_statement};
 pub use sessions::Sessions;
 pub use settings::Settings;

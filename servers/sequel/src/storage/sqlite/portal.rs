@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use rusqlite::types::Value;
 use rusqlite::{Connection, Statement};
 
+use super::changes::is_definition;
 use super::checks::Usage;
 use super::commands::Command;
 use super::local::Shared;
@@ -18,6 +19,8 @@ use super::session::{Output, Stop};
 use super::tags::Tag;
 use super::turns::Connections;
 use super::types::PgType;
+use crate::core::Moment;
+use crate::sql;
 use crate::wire::Message;
 
 /// The number of rows that are sampled to infer the types of undeclared columns.
@@ -32,6 +35,8 @@ const TRIAL_BUDGET: i64 = 1_000;
 /// A statement that a client has prepared.
 pub(super) struct Prepared<'c> {
     pub(super) command: Command,
+    /// The types that the client has named.
+    named: Vec<u32>,
     parameters: Parameters,
     known: Known,
     pub(super) usage: RefCell<Usage>,
@@ -55,6 +60,7 @@ impl<'c> Prepared<'c> {
     ) -> Result<Self, Message> {
         let mut prepared = Self {
             command,
+            named: named.to_vec(),
             parameters: Parameters::default(),
             known: Known::default(),
             usage: RefCell::default(),
@@ -81,6 +87,21 @@ impl<'c> Prepared<'c> {
             shared.guard.prepare(connection, sql).map_err(|error| explain(shared, sql, &error))?;
         self.usage.replace(usage);
         Ok(Some(statement))
+    }
+
+    /// Whether the other servers execute it too. If it is a definition, the rows so far are collected.
+    fn is_repeated(&self, shared: &Shared, writes: bool) -> Result<bool, Message> {
+        let (Some(writer), Some(sql), true) = (self.connections.in_turn(), self.sql(), writes) else {
+            return Ok(false);
+        };
+        let mut capture = shared.capture.lock();
+        if capture.is_for_older_servers() || !is_definition(sql) {
+            return Ok(capture.is_for_older_servers());
+        }
+        let usage = self.usage.borrow().clone();
+        shared
+            .unguarded(|| capture.before_definition(writer, &self.connections.reader, usage.altered(sql)))?;
+        Ok(true)
     }
 
     /// The text that SQLite executes.
@@ -152,6 +173,8 @@ pub(super) struct Portal<'c> {
     /// Sampled rows that are not sent yet.
     ahead: VecDeque<Vec<Value>>,
     ended: Cell<bool>,
+    /// The statement and its seed, if the other servers execute it too.
+    pub(super) repeated: Option<(sql::Statement, u64)>,
 }
 
 impl<'c> Portal<'c> {
@@ -168,7 +191,7 @@ impl<'c> Portal<'c> {
         given: &[Option<V>],
         results: Vec<i16>,
     ) -> Result<Self, Message> {
-        let mut statement = prepared.take(shared)?;
+        let (mut statement, mut repeated) = (prepared.take(shared)?, None);
         if let Some(statement) = &mut statement {
             // PostgreSQL reports this at the same point.
             if !may_write && !reads(statement) {
@@ -177,6 +200,26 @@ impl<'c> Portal<'c> {
                 return Err(Message::error("25006", message));
             }
             prepared.parameters.bind(statement, formats, given)?;
+            if may_write && prepared.is_repeated(shared, !reads(statement))? {
+                let values =
+                    given.iter().map(|value| value.as_ref().map(|value| value.as_ref().to_vec())).collect();
+                let (sql, types) = (prepared.sql().unwrap_or_default().to_owned(), prepared.named.clone());
+                let (own, seed) = (
+                    sql::Statement {
+                        sql,
+                        types,
+                        formats: formats.to_vec(),
+                        values,
+                        ..sql::Statement::default()
+                    },
+                    rand::random(),
+                );
+                if shared.capture.lock().is_for_older_servers() {
+                    let time = shared.present.lock().time;
+                    shared.present.begin(Moment { position: 0, time, seed });
+                }
+                repeated = Some((own, seed));
+            }
             if let Some(writer) = prepared.connections.in_turn() {
                 shared.checks.before(writer, prepared.sql().unwrap_or_default(), &prepared.usage.borrow())?;
             }
@@ -191,6 +234,7 @@ impl<'c> Portal<'c> {
             formats: results,
             ahead: VecDeque::new(),
             ended: Cell::new(false),
+            repeated,
         })
     }
 
@@ -212,7 +256,7 @@ impl<'c> Portal<'c> {
             return Ok(());
         };
         let explain = |error| shared.guard.explain(&error);
-        // The applier has to choose the same types for a write, and samples all of its rows.
+        // A write cannot be executed again if a later row does not fit.
         let (max_rows, max_bytes) =
             if reads(statement) { (LOOKAHEAD_ROWS, AHEAD_BYTES) } else { (usize::MAX, MAX_RESULT_BYTES) };
         let mut bytes = 0;

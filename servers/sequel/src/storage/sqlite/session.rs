@@ -5,17 +5,17 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::BytesMut;
 
 use super::backup;
+use super::changes::Mark;
 use super::commands::Command;
 use super::local::Shared;
 use super::portal::{Portal, Prepared};
 use super::pragmas::Pragmas;
 use super::turns::Connections;
-use crate::core::Moment;
 use crate::sql::{Dialect, split};
 use crate::wire::{Bind, Body, Frame, Message, Parse, WireError, command_complete, empty, ready};
 
@@ -82,12 +82,12 @@ pub(super) struct Session<'c> {
     pub(super) portals: HashMap<String, Portal<'c>>,
     /// `I` outside of transactions, `T` in one, `E` in one that has failed.
     pub(super) transaction: u8,
-    pub(super) savepoints: Vec<String>,
+    pub(super) savepoints: Vec<(String, Mark)>,
     pub(super) pragmas: Pragmas,
     /// Whether the transaction has tried to switch foreign keys off, which has no effect there.
     pub(super) has_ignored_pragma: bool,
-    /// The pragmas and the lock timeout that the front end knows.
-    pub(super) reported: (Pragmas, Option<Duration>),
+    /// The pragmas and the timeouts that the front end knows.
+    pub(super) reported: (Pragmas, [Option<Duration>; 2]),
     /// Whether the next message starts a transaction, which reads the clock.
     is_new: bool,
     /// Whether everything up to the next `Sync` is skipped, because of an error.
@@ -113,7 +113,7 @@ impl<'c> Session<'c> {
             savepoints: Vec::new(),
             pragmas: Pragmas::default(),
             has_ignored_pragma: false,
-            reported: (Pragmas::default(), None),
+            reported: (Pragmas::default(), [None; 2]),
             is_new: true,
             skipping: false,
             out: Output { stream, buffer: BytesMut::new() },
@@ -166,7 +166,8 @@ impl<'c> Session<'c> {
         self.shared.guard.watch(true);
         self.shared.start_timer();
         if std::mem::take(&mut self.is_new) {
-            self.read_clock();
+            // The time is that of the whole transaction, as in PostgreSQL.
+            self.shared.present.begin_now();
         }
         match frame.tag() {
             b'Q' => {
@@ -192,13 +193,6 @@ impl<'c> Session<'c> {
             }
         }
         Ok(())
-    }
-
-    /// Fixes the time for a whole transaction, as PostgreSQL does.
-    fn read_clock(&self) {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let time = i64::try_from(since.as_micros()).unwrap_or(i64::MAX);
-        self.shared.present.begin(Moment { position: 0, time, seed: rand::random() });
     }
 
     /// Sends `ReadyForQuery`.
@@ -326,7 +320,9 @@ impl<'c> Session<'c> {
                     empty(&mut self.out.buffer, b's');
                 } else {
                     self.check_write(tag, &prepared.usage.borrow())?;
-                    command_complete(&mut self.out.buffer, &tag.text(count, portal.changes()));
+                    let tag = tag.text(count, portal.changes());
+                    self.note_write(&mut portal, &tag)?;
+                    command_complete(&mut self.out.buffer, &tag);
                 }
                 return Ok(Some(portal));
             }
@@ -373,6 +369,7 @@ impl<'c> Session<'c> {
                 "DEALLOCATE ALL"
             }
             Command::Resume(resume) => self.resume(resume)?,
+            Command::Collect => self.collect()?,
             Command::Pause => {
                 self.is_writable = false;
                 "SET"

@@ -8,8 +8,9 @@ use crate::core::request::PRAGMAS;
 use crate::sql::{Dialect, split};
 use crate::wire::{Message, parameter_status};
 
-/// The parameter that tells the front end how many milliseconds a write may wait. It is empty for no limit.
-pub const LOCK_TIMEOUT: &str = "sqlite lock timeout";
+/// The parameter that tells the front end how many milliseconds a write may wait, and how many it may take. A number
+/// is empty for no limit.
+pub const TIMEOUTS: &str = "sqlite timeouts";
 
 /// Checks a `SET`, or another of PostgreSQL's statements about the session, without executing it.
 ///
@@ -101,15 +102,13 @@ impl Session<'_> {
         for (name, value) in settings.changes() {
             parameter_status(out, &name, &value);
         }
-        let limit = settings.lock_timeout();
-        if self.reported != (self.pragmas, limit) {
-            self.reported = (self.pragmas, limit);
+        let limits = [settings.lock_timeout(), settings.timeout("statement_timeout")];
+        if self.reported != (self.pragmas, limits) {
+            self.reported = (self.pragmas, limits);
             parameter_status(out, PRAGMAS, &self.pragmas.encode());
-            parameter_status(
-                out,
-                LOCK_TIMEOUT,
-                &limit.map(|limit| limit.as_millis().to_string()).unwrap_or_default(),
-            );
+            let texts =
+                limits.map(|limit| limit.map(|limit| limit.as_millis().to_string()).unwrap_or_default());
+            parameter_status(out, TIMEOUTS, &texts.join(","));
         }
     }
 }

@@ -187,7 +187,7 @@ impl Settings {
     /// How long a write may wait for another transaction.
     pub(super) fn lock_timeout(&self) -> Option<Duration> {
         let busy = self.busy_timeout.map(|milliseconds| Duration::from_millis(milliseconds.into()));
-        [busy, self.timeout("lock_timeout"), self.timeout("statement_timeout")].into_iter().flatten().min()
+        [busy, self.timeout("lock_timeout")].into_iter().flatten().min()
     }
 
     /// A transaction or a savepoint begins.

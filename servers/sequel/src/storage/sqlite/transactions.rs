@@ -28,10 +28,7 @@ impl Session<'_> {
     }
 
     pub(super) fn unguarded(&self, work: impl FnOnce() -> rusqlite::Result<()>) -> Result<(), Message> {
-        self.shared.guard.watch(false);
-        let done = work().map_err(|error| super::errors::message(&error));
-        self.shared.guard.watch(true);
-        done
+        Ok(self.shared.unguarded(work)?)
     }
 
     /// Applies a savepoint command to the writes of a turn. There, savepoints are named by their depth.
@@ -103,7 +100,7 @@ impl Session<'_> {
         }
         let find = |name: &String| {
             let message = || Message::error("3B001", format!("savepoint \"{name}\" does not exist"));
-            self.savepoints.iter().rposition(|known| known == name).ok_or_else(message)
+            self.savepoints.iter().rposition(|(known, _)| known == name).ok_or_else(message)
         };
         Ok(match control {
             Control::Release(name) => {
@@ -117,6 +114,11 @@ impl Session<'_> {
                 let at = find(name)?;
                 self.in_turn("ROLLBACK TO", at)?;
                 self.savepoints.truncate(at + 1);
+                if let Some(writer) = self.connections.in_turn() {
+                    self.unguarded(|| {
+                        self.shared.capture.lock().roll_back_to(writer, self.savepoints[at].1)
+                    })?;
+                }
                 self.shared.settings().roll_back_to(at);
                 // The counters may refer to writes that the other servers never execute.
                 self.unguarded(|| self.forget_changes())?;
@@ -125,7 +127,8 @@ impl Session<'_> {
             }
             Control::Savepoint(name) => {
                 self.in_turn("SAVEPOINT", self.savepoints.len())?;
-                self.savepoints.push(name.clone());
+                let mark = self.connections.in_turn().map(|_| self.shared.capture.lock().mark());
+                self.savepoints.push((name.clone(), mark.unwrap_or_default()));
                 self.shared.settings().save();
                 "SAVEPOINT"
             }

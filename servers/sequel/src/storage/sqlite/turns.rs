@@ -1,29 +1,31 @@
 //! The writes of a session in its turn.
 //!
-//! They run on a second connection, which has the deterministic functions of the applier's and can never commit.
-//! Cursors of the first connection keep their snapshot meanwhile.
+//! They run on a second connection, which never commits: the applier applies their changes. Cursors of the first
+//! connection keep their snapshot meanwhile.
 
 use std::cell::{Cell, OnceCell};
+use std::sync::atomic::Ordering;
 
 use bytes::BufMut;
+use rusqlite::ffi::SQLITE_CONSTRAINT_COMMITHOOK;
 use rusqlite::{Connection, TransactionState};
 
 use super::checks::Usage;
 use super::commands::literal;
 use super::local;
 use super::local::Shared;
+use super::portal::Portal;
 use super::session::Session;
 use super::tags::Tag;
 use super::writer::FORGET_CHANGES;
-use crate::core::Moment;
 use crate::sql::Tokens;
 use crate::wire::{Message, frame};
 
-/// The command `SEQUEL RESUME '<fence>' '<seed>' ['<request name>']`.
+/// The command `SEQUEL RESUME '<fence>' '<for older servers>' ['<request name>']`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Resume {
     fence: i64,
-    seed: u64,
+    for_older_servers: bool,
     request: Option<String>,
 }
 
@@ -31,7 +33,7 @@ impl Resume {
     pub(super) fn of(tokens: &Tokens<'_>) -> Option<Self> {
         Some(Self {
             fence: literal(tokens.text(2)).parse().ok()?,
-            seed: literal(tokens.text(3)).parse().ok()?,
+            for_older_servers: literal(tokens.text(3)).parse().ok()?,
             request: (tokens.len() > 4).then(|| literal(tokens.text(4))),
         })
     }
@@ -87,23 +89,56 @@ fn version(connection: &Connection) -> rusqlite::Result<i64> {
 }
 
 impl Session<'_> {
-    /// Permits writes, and returns the time of the transaction as a row.
+    /// Permits writes.
     pub(super) fn resume(&mut self, resume: &Resume) -> Result<&'static str, Message> {
-        let Shared { guard, present, .. } = &self.shared;
-        guard.watch(false);
-        let begun = self.begin_turn(resume);
-        guard.watch(true);
-        begun?;
-        let time = present.lock().time;
-        present.begin(Moment { position: 0, time, seed: resume.seed });
+        self.shared.unguarded(|| self.begin_turn(resume))?;
         self.is_writable = true;
-        let text = time.to_string();
+        Ok("SET")
+    }
+
+    /// Returns the changes of the turn as a row, and ends it.
+    pub(super) fn collect(&mut self) -> Result<&'static str, Message> {
+        let writer = self.connections.in_turn().ok_or_else(conflict)?;
+        let Shared { capture, present, .. } = &self.shared;
+        let time = present.lock().time;
+        let changes = self.shared.unguarded(|| {
+            let changes = capture.lock().collect(writer, &self.connections.reader, time, self.pragmas)?;
+            // Only a commit checks the deferred constraints. The hook then turns it into a rollback.
+            match writer.execute_batch("COMMIT") {
+                Err(error)
+                    if error
+                        .sqlite_error()
+                        .is_none_or(|own| own.extended_code.get() != SQLITE_CONSTRAINT_COMMITHOOK) =>
+                {
+                    Err(Message {
+                        detail: Some("The transaction is rolled back.".to_owned()),
+                        ..error.into()
+                    })
+                }
+                _ => Ok(changes),
+            }
+        })?;
+        let bytes = postcard::to_allocvec(&changes).unwrap_or_default();
         frame(&mut self.out.buffer, b'D', |out| {
             out.put_i16(1);
-            out.put_u32(u32::try_from(text.len()).unwrap_or_default());
-            out.put_slice(text.as_bytes());
+            out.put_u32(u32::try_from(bytes.len()).unwrap_or_default());
+            out.put_slice(&bytes);
         });
         Ok("SELECT 1")
+    }
+
+    /// Notes a write that has succeeded, with this tag, if the other servers execute it too.
+    pub(super) fn note_write(&self, portal: &mut Portal<'_>, tag: &str) -> Result<(), Message> {
+        let (Some(writer), Some((statement, seed))) = (self.connections.in_turn(), portal.repeated.take())
+        else {
+            return Ok(());
+        };
+        let mut capture = self.shared.capture.lock();
+        if capture.is_for_older_servers() {
+            capture.push(statement, tag, seed, self.pragmas);
+            return Ok(());
+        }
+        Ok(self.shared.unguarded(|| capture.after_definition(writer, &statement.sql, self.pragmas))?)
     }
 
     /// Checks a statement that has succeeded, if it is a write.
@@ -144,6 +179,11 @@ impl Session<'_> {
                 connections.writer.get_or_init(|| opened)
             }
         };
+        // Only the temporary triggers are committed.
+        self.shared.may_commit.store(true, Ordering::Relaxed);
+        let begun = self.shared.capture.lock().begin(writer, resume.for_older_servers);
+        self.shared.may_commit.store(false, Ordering::Relaxed);
+        begun?;
         writer.execute_batch("BEGIN IMMEDIATE")?;
         connections.is_in_turn.set(true);
         let prepared = self.prepare_writer(writer, resume);

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, Subject, errors};
 use crate::core::locks::{Denial, Lock};
-use crate::core::turn::TurnScript;
 use crate::server::Orderer;
 use crate::server::front::connection::Front;
 use crate::server::front::session::Session;
@@ -92,7 +91,6 @@ impl<'a> Agent<'a> {
     pub(in crate::server::front) async fn settle(&self, session: &mut Session) -> Result<(), Message> {
         if session.is_idle() {
             session.locks.position = None;
-            session.locks.may_have_bypassed &= !session.is_between_transactions();
             let last_write = session.locks.last_write.take();
             if std::mem::take(&mut session.locks.is_unsettled) {
                 let holds_any = tokio::select! {
@@ -129,22 +127,6 @@ impl<'a> Agent<'a> {
     pub(in crate::server::front) async fn before_commit(&self, session: &Session) -> Result<(), Message> {
         let may_hold = session.locks.holds_any || session.locks.is_unsettled;
         if may_hold && !self.client.cover_turn().await { Err(errors::lost()) } else { Ok(()) }
-    }
-
-    /// Checks the locks that a transaction has taken without asking, after its local rollback. An error fails its
-    /// commit.
-    pub(in crate::server::front) async fn check_bypassed(
-        &self,
-        session: &Session,
-        script: &TurnScript,
-    ) -> Result<(), Message> {
-        let has_writes = script.results.iter().any(Option::is_some);
-        if !has_writes || !session.locks.may_have_bypassed || self.adopted.lock().is_empty() {
-            return Ok(());
-        }
-        // A lock that has outlasted the rollback would also outlast the transaction of each applier.
-        let held = self.monitor.held(self.process).await.map_err(errors::unavailable)?;
-        if self.adopted.lock().is_disjoint(&held) { Ok(()) } else { Err(errors::kept_by_appliers()) }
     }
 
     /// Cancels a statement that holds up all writes while it waits for a lock which only its database knows of.

@@ -89,11 +89,6 @@ pub(super) fn unchecked() -> Message {
     Message::error("0A000", "an advisory lock would be taken on this server only").hint(WRAP)
 }
 
-pub(super) fn kept_by_appliers() -> Message {
-    Message::error("0A000", "the transaction is rolled back: every server would keep its advisory lock")
-        .hint(WRAP)
-}
-
 pub(super) fn unavailable(reason: impl Display) -> Message {
     Message::error("57P03", format!("advisory locks are not available: {reason}"))
 }

@@ -19,7 +19,6 @@ use super::group::Group;
 use super::session::Session;
 use super::statements::Bound;
 use crate::core::locks::Lock;
-use crate::core::request::{Request, Work};
 use crate::core::{Answer, Reply};
 use crate::sql::{Kind, Locking, Reach, begins_with, parse_timeout};
 use crate::wire::{Frame, Message, error_field};
@@ -51,8 +50,6 @@ pub(super) struct SessionLocks {
     question: Option<Question>,
     /// The error that replaces the database's next one.
     failure: Option<Message>,
-    /// Whether the current transaction may have taken a lock without asking the cluster.
-    may_have_bypassed: bool,
     /// The outcome of the current message's last write, which the client may not have been told yet.
     pub(super) last_write: Option<WriteOutcome>,
 }
@@ -118,7 +115,6 @@ impl SessionLocks {
                     .is_some_and(|bind| String::from_utf8_lossy(bind.body()).contains("_advisory_"))
         };
         self.expected.is_advisory |= reach.is_dynamic && statements.iter().any(mentions_lock);
-        self.may_have_bypassed |= self.needs_check();
     }
 
     /// The error for relaying them, if a lock could end before it is noticed.
@@ -130,19 +126,14 @@ impl SessionLocks {
     pub(super) const fn needs_check(&self) -> bool {
         self.expected.is_unwrapped || self.is_dynamic
     }
-
-    /// Tells the appliers what the wrappers do in this request.
-    pub(super) fn mark(request: &mut Request) {
-        let caller = if matches!(request.work, Work::Script(_)) { "replay" } else { "refuse" };
-        request.settings.push((CALLER.to_owned(), caller.to_owned()));
-    }
 }
 
 impl Session {
     /// Predicts the locking of a group that begins.
     pub(super) fn expect_locks(&mut self, group: &Group) {
         let Some(catalog) = &self.catalog else { return };
-        self.locks.predict(&group.reach(catalog), &group.executed);
+        let reach = self.group_reach(group, catalog);
+        self.locks.predict(&reach, &group.executed);
     }
 
     /// Whether a group needs a transaction of this session because of locks. The applier can neither take one nor

@@ -15,13 +15,11 @@ pub(in crate::server::front) enum Class {
     RollbackTo(String),
     /// It sets a mode of the transaction.
     Mode,
-    /// It changes the session. If that is `transactional`, the rollback before the commit undoes it.
-    Session {
-        transactional: bool,
-    },
+    /// It changes the session.
+    Session,
     /// It runs read-only, and becomes a write if the database reports one.
     Read,
-    /// It locks rows or tables, which a read-only transaction cannot. It takes the turn, and is not replicated.
+    /// It locks rows or tables, which a read-only transaction cannot. It takes the turn.
     Lock,
     Write,
 }
@@ -43,8 +41,11 @@ impl Class {
             // It may fire deferred triggers, and decides when later writes do.
             Kind::Setting if tokens.is(1, "constraints") => Self::Write,
             Kind::Setting if sets_mode || tokens.is_one_of(1 + usize::from(is_local), MODES) => Self::Mode,
-            Kind::Setting => Self::Session { transactional: !is_local },
-            Kind::Session => Self::Session { transactional: tokens.is_one_of(0, &["listen", "unlisten"]) },
+            // It writes to the catalogs.
+            Kind::Session if tokens.is(0, "discard") && tokens.is_one_of(1, &["temp", "temporary"]) => {
+                Self::Write
+            }
+            Kind::Setting | Kind::Session => Self::Session,
             Kind::Read if tokens.is(0, "savepoint") => Self::Savepoint(savepoint()),
             Kind::Read if tokens.is(0, "release") => Self::Release(savepoint()),
             Kind::Read if tokens.is_one_of(0, &["rollback", "abort"]) => Self::RollbackTo(savepoint()),

@@ -1,9 +1,9 @@
-//! `COPY … FROM STDIN`. Its data goes to the session's database, and into the journal.
+//! `COPY … FROM STDIN`. Its data goes to the session's database.
 
 use bytes::BufMut;
 
 use super::{Stage, Steps};
-use crate::core::turn::MAX_SCRIPT;
+use crate::core::changes::MAX_CHANGES;
 use crate::server::front::group::End;
 use crate::server::front::session::{Session, State};
 use crate::wire::{Frame, empty, frame, put_text};
@@ -51,8 +51,9 @@ impl Session {
         match message.tag() {
             b'S' | b'H' => return,
             b'X' => return self.end(),
-            b'd' if self.open.journal.size() + input.len() + message.body().len() <= MAX_SCRIPT => {
-                input.put_slice(message.body());
+            // Twice the limit is unlikely to become less than the limit as rows.
+            b'd' if *input <= 2 * MAX_CHANGES => {
+                *input += message.body().len();
                 return self.to_database.put_slice(message.bytes());
             }
             b'd' => {
@@ -63,7 +64,7 @@ impl Session {
             _ => fail(&mut self.to_database, "unexpected message type during COPY"),
         }
         (write.is_copying, write.is_synced) = (false, true);
-        steps.exchange.unwatch();
+        write.end(&mut steps.exchange);
         self.to_database.unsplit(steps.exchange.out.split());
         empty(&mut self.to_database, b'S');
     }

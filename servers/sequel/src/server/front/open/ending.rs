@@ -1,136 +1,162 @@
-//! The end of an open transaction. One that has had the turn is rolled back locally, also at its `COMMIT`.
+//! The end of an open transaction. One that has written commits only after its changes are in the log.
 
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 
 use super::exchange::{Exchange, Role, Value};
-use super::journal::Journal;
-use super::writes::set_sequences;
 use super::{Stage, Steps};
-use crate::core::Answer;
-use crate::core::request::{Request, Work};
-use crate::core::turn::TurnScript;
-use crate::server::front::answers::{is_notices, refusal};
+use crate::core::changes::Changes;
+use crate::core::ownership::marked;
+use crate::core::{Answer, Named, Reply};
+use crate::server::front::answers::refusal;
 use crate::server::front::locks::WriteOutcome;
-use crate::server::front::session::Session;
-use crate::server::front::settings::exact;
-use crate::server::front::turns::Command;
-use crate::sql::{Dialect, boundary_checks};
-use crate::storage::postgres::MARKER_CHANNEL;
-use crate::wire::{Message, command_complete};
+use crate::server::front::session::{Session, State};
+use crate::server::front::turns::{Command, Filling};
+use crate::sql::{Dialect, Reach};
+use crate::storage::postgres::{self, COLLECT, Collector, FINISH, finish_values};
+use crate::storage::sqlite;
+use crate::wire::{Frame, Message, command_complete, error_field};
 
 impl Session {
-    /// Ends the local transaction.
+    /// Ends the local transaction, or collects its changes.
     pub(super) fn close(&mut self, steps: &mut Steps, commits: bool) {
-        let has_written = self.open.turn.as_ref().is_some_and(|turn| turn.has_written);
-        let is_postgres = self.dialect == Dialect::Postgres;
-        if let Some(error) = self.unknown_scope().filter(|_| commits && self.open.has_turn()) {
-            self.refuse(steps, &error);
-            return self.push_own(steps, "ROLLBACK");
-        }
-        if commits && has_written && self.query_settings(steps) {
-            return;
-        }
         let mut exchange = self.exchange();
         exchange.messages(&steps.units[0].messages);
-        if commits && !self.open.has_turn() {
-            // The commit runs the queries of cursors WITH HOLD. The end of a savepoint would revert the mode.
-            if self.transaction == b'T' && is_postgres {
-                self.open.journal.releases().for_each(|sql| exchange.own(&sql));
-                exchange.own("SET TRANSACTION READ ONLY");
-            }
-            exchange.own("COMMIT");
-            return self.send(steps, exchange, Stage::Closing { commits, context: None });
+        if commits && self.open.turn.as_ref().is_some_and(|turn| turn.has_written) {
+            return self.collect(steps, exchange);
         }
-        let mut context = None;
-        if commits && has_written && is_postgres {
-            context = self.resume(&mut exchange);
-            self.watch(&mut exchange, self.open.reach.clone().with_untraced(false), None, false);
-            exchange.own("SET CONSTRAINTS ALL IMMEDIATE");
-            exchange.unwatch();
+        // The commit runs the queries of cursors WITH HOLD. The end of a savepoint would revert the mode.
+        if commits && self.transaction == b'T' && self.dialect == Dialect::Postgres {
+            self.open.journal.releases().for_each(|sql| exchange.own(&sql));
+            exchange.own("SET TRANSACTION READ ONLY");
         }
-        // A statement that locks rows has no guard, so it can draw from sequences too.
-        let may_have_drawn = self.open.has_turn() && is_postgres;
-        if commits && may_have_drawn {
-            exchange.query("SELECT sequel.touched()", &[], Role::Value(Value::Touched));
+        exchange.own(if commits { "COMMIT" } else { "ROLLBACK" });
+        self.send(steps, exchange, Stage::Closing { commits });
+    }
+
+    /// Runs everything that can fail or write, and asks for the changes.
+    fn collect(&mut self, steps: &mut Steps, mut exchange: Exchange) {
+        // The name may have been set since the last fence.
+        self.open.turn.iter_mut().for_each(|turn| turn.is_writing &= self.settings.request.is_none());
+        self.resume(&mut exchange);
+        if self.dialect == Dialect::Sqlite {
+            exchange.query("SEQUEL COLLECT", &[], Role::Value(Value::Changes));
+            return self.send(steps, exchange, Stage::Collection);
         }
-        if commits {
-            self.roll_back_writes(&mut exchange);
+        // Deferred triggers may do whatever the statements before them could.
+        let reach = Reach { seeds: false, ..self.open.reach.clone() };
+        self.watch(&mut exchange, &reach, false);
+        exchange.own("SELECT sequel.begin_commit()");
+        exchange.unwatch();
+        let named = self.named();
+        let Some(turn) = &self.open.turn else { return };
+        exchange.collector = Some(Collector::new(turn.grant.for_older_servers, turn.definitions.clone()));
+        exchange.binary_query(COLLECT, &[], Value::Changes);
+        if let Some(named) = &named {
+            exchange.statement(&postgres::keep(named));
+        }
+        let values = finish_values(turn.grant.previous, &turn.grant.progress);
+        exchange.query(FINISH, &values.each_ref().map(|value| Some(value.as_str())), Role::Own);
+        self.send(steps, exchange, Stage::Collection);
+    }
+
+    /// The result that a retry of this transaction gets, if it has a name.
+    fn named(&self) -> Option<Named> {
+        let (name, turn) = (self.settings.request.clone()?, self.open.turn.as_ref()?);
+        let executed_before = Message::error("42710", "a write with this sequel.request was executed before");
+        let reply = if self.is_turn_unlimited && !turn.results.is_empty() {
+            Reply { failed: false, frames: turn.results.clone() }
         } else {
-            exchange.own("ROLLBACK");
-        }
-        if !commits && may_have_drawn {
-            exchange.query("SELECT sequel.drawn(true)", &[], Role::Value(Value::Sequences));
-        }
-        self.send(steps, exchange, Stage::Closing { commits, context });
+            Reply { failed: true, frames: vec![executed_before.bytes()] }
+        };
+        let reply = marked(&reply, self.settings.login.as_deref());
+        Some(Named { name, position: turn.grant.progress.position - 1, reply })
     }
 
-    /// Hands the journal to the log, once the local transaction has ended.
-    pub(super) fn on_closed(&mut self, steps: &mut Steps, commits: bool, exchange: &Exchange) {
-        if !self.open.has_turn() {
-            return self.complete_block(steps, commits);
-        }
-        if !commits {
-            // Only the numbers that it has drawn remain, so that they are not given again.
-            self.open.journal = Journal::default();
-            exchange
-                .texts(Value::Sequences)
-                .for_each(|states| self.open.journal.push(set_sequences(states), None, None));
-        }
-        let journal = &mut self.open.journal;
-        let (mut script, results) =
-            (std::mem::take(&mut journal.script), std::mem::take(&mut journal.results));
-        if let (Some(turn), Some(catalog), true) = (&mut self.open.turn, &self.catalog, commits) {
-            turn.effects.add(&catalog.side_effects_of_new_functions(&script.statements));
-            let mut settings = script.contexts.values().flat_map(|context| context.settings.iter().flatten());
-            let has_own_path = settings.any(|(name, _)| name == "search_path");
-            script.statements.extend(boundary_checks(
-                &turn.effects,
-                &script.statements,
-                catalog,
-                has_own_path,
-            ));
-        }
-        let mut request = Request { work: Work::Script(script), ..Request::default() };
-        self.open.channels.extend(exchange.texts(Value::Channels));
-        let channel = self.listener.channel.clone().filter(|_| commits && self.hears_itself());
-        request.settings.extend(channel.map(|name| (MARKER_CHANNEL.to_owned(), name)));
-        request.settings.extend(exact(&self.open.reach));
-        if commits
-            && let Some(error) = self.complete_request(&mut request).err().or_else(|| self.unknown_scope())
-        {
-            // The withdrawal restores the sequences.
-            return self.fail_commit(steps, error.bytes());
-        }
-        self.is_named = false;
-        let touched = exchange.texts(Value::Touched).collect::<String>();
-        let sequences = touched.split(['{', ',', '}']).filter_map(|oid| oid.parse().ok()).collect();
-        self.turn_command = Some(Command::Fill(TurnScript { request, results, sequences }));
-        steps.stage = Some(Stage::Replication { commits });
+    fn changes_of(&mut self, exchange: &mut Exchange) -> Result<Changes, Message> {
+        self.check_name()?;
+        let named = self.named();
+        let Some(collector) = exchange.collector.take() else {
+            return sqlite::changes(exchange.value(Value::Changes).unwrap_or_default(), named.as_ref());
+        };
+        self.has_temporaries = collector.has_temporaries;
+        collector.finish(named.as_slice(), &[])
     }
 
-    /// Handles the log's answer to a filled turn.
-    pub(in crate::server::front) fn on_filled(&mut self, answer: Answer) {
+    /// Hands the changes to the log.
+    pub(super) fn on_collected(&mut self, steps: &mut Steps, mut exchange: Exchange) {
+        let changes = match self.changes_of(&mut exchange) {
+            Ok(changes) => changes,
+            Err(error) => return self.fail_commit(steps, &error.bytes()),
+        };
+        let Some(turn) = &mut self.open.turn else { return };
+        turn.channels.extend(exchange.watch.into_iter().flat_map(|watch| watch.channels));
+        let (channels, is_redefined) =
+            (Vec::from_iter(turn.channels.iter().cloned()), !turn.definitions.is_empty());
+        self.turn_command = Some(Command::Fill(Box::new(Filling { changes, channels, is_redefined })));
+        steps.stage = Some(Stage::Replication(None));
+    }
+
+    /// Commits locally, since the changes are the decision of the turn.
+    pub(in crate::server::front) fn on_decided(&mut self) {
+        (self.locks.last_write, self.has_committed) = (Some(WriteOutcome::Committed), true);
+        self.resume_steps(|session, steps, _| {
+            let mut exchange = session.exchange();
+            exchange.own("COMMIT");
+            session.send(steps, exchange, Stage::Commit);
+        });
+    }
+
+    /// Whether that commit has succeeded, once it has ended.
+    pub(in crate::server::front) fn local_commit(&self) -> Option<bool> {
+        let State::Stepping(steps) = &self.state else { return Some(false) };
+        if let Some(Stage::Replication(error)) = &steps.stage { Some(error.is_none()) } else { None }
+    }
+
+    /// Answers a commit that the database has passed.
+    pub(in crate::server::front) fn on_committed(&mut self) {
         self.resume_steps(|session, steps, stage| {
-            if !matches!(stage, Some(Stage::Replication { commits: true })) {
-                return session.complete_block(steps, false);
-            }
-            session.locks.last_write = WriteOutcome::of(&answer);
-            session.has_committed |= session.locks.last_write.is_some();
-            match answer {
-                Answer::Reply(reply) if reply.failed => {
-                    session.fail_commit(steps, reply.frames.concat().into());
-                }
-                Answer::Reply(reply) => {
-                    // The client has the results. Warnings about the whole transaction follow them.
-                    let warnings = reply.frames.last().filter(|frames| is_notices(frames));
-                    warnings.into_iter().for_each(|frames| session.to_client.put_slice(frames));
-                    session.repeat_session_changes(steps);
-                }
-                Answer::ResultLost => session.repeat_session_changes(steps),
-                Answer::NotOrdered(reason) => session.fail_commit(steps, aborted(&reason).bytes()),
-                unknown @ Answer::Unknown(_) => session.fail_commit(steps, refusal(unknown).bytes()),
+            session.complete_block(steps, true);
+            if let Some(Stage::Replication(Some(error))) = stage {
+                session.terminate_after(&error);
             }
         });
+    }
+
+    /// Ends a session that would otherwise continue without what its transaction has done to it.
+    fn terminate_after(&mut self, error: &Frame) {
+        let reason = error_field(error.body(), b'M').unwrap_or_default();
+        let text = format!(
+            "terminating connection because its transaction is committed, but not in this session: {reason}"
+        );
+        Message { severity: "FATAL", ..Message::error("08006", text) }.put(&mut self.to_client);
+        self.end();
+    }
+
+    /// Handles the log's answer to changes that are not known to be committed.
+    pub(in crate::server::front) fn on_not_committed(&mut self, answer: Answer) {
+        self.locks.last_write = WriteOutcome::of(&answer);
+        self.has_committed |= self.locks.last_write.is_some();
+        let error: Bytes = match answer {
+            Answer::Reply(reply) => reply.frames.concat().into(),
+            Answer::NotOrdered(reason) => aborted(&reason).bytes(),
+            unknown => refusal(unknown).bytes(),
+        };
+        self.resume_steps(|session, steps, _| {
+            // The log may lack the numbers that the session has cached.
+            session
+                .open
+                .pending
+                .extend((session.dialect == Dialect::Postgres).then_some("DISCARD SEQUENCES"));
+            session.fail_commit(steps, &error);
+        });
+    }
+
+    /// Gives the client the error of its commit, and rolls back.
+    pub(super) fn fail_commit(&mut self, steps: &mut Steps, error: &[u8]) {
+        self.fail_steps(steps, error);
+        if self.open.is_open() {
+            self.push_own(steps, "ROLLBACK");
+        }
     }
 
     /// Answers the `COMMIT` or `ROLLBACK`.
@@ -152,13 +178,14 @@ impl Session {
     /// Forgets a transaction that has ended.
     pub(super) fn leave_block(&mut self, steps: &Steps, is_committed: bool) {
         if !is_committed {
-            self.open.journal.session_changes.clear();
+            self.open.journal.own_settings.clear();
         }
         self.replay_own_settings(false);
         let open = std::mem::take(&mut self.open);
         self.settings.non_default.take_if(|_| open.has_changed_settings);
         self.settings.request.take_if(|_| open.has_turn());
         self.has_drawn |= open.has_turn() && self.dialect == Dialect::Postgres;
+        self.sqlite.expects_rollback &= !(open.has_turn() && is_committed);
         (self.read_only, self.statements.read_only) = (None, self.settings.read_only);
         self.turn_command = Some(Command::Withdraw);
         // The later units have bound their portals already.

@@ -10,16 +10,14 @@ use bytes::{BufMut, BytesMut};
 
 use super::unit::{Execution, Unit};
 use super::watch::Watch;
-use crate::core::turn::Digest;
 use crate::server::front::statements::{Bound, Edit, EditKind, Prepared};
 use crate::sql::Statement;
+use crate::storage::MAX_NAMED;
+use crate::storage::postgres::Collector;
 use crate::wire::{Body, Frame, empty, frontend};
 
 /// The name of sequeld's own statement and portal. The unnamed ones belong to the client.
 const OWN: &str = "sequeld";
-
-/// PostgreSQL numbers such cursors in each session, so the commit cannot reproduce their names.
-const UNNAMED_CURSOR: &[u8] = b"<unnamed portal ";
 
 /// What becomes of the responses to a message.
 #[derive(Clone, Debug)]
@@ -45,16 +43,11 @@ pub(super) enum Role {
 /// The purpose of a query of sequeld's own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Value {
+    Fence,
+    Watch,
     Settings,
-    Time,
-    Sequences,
-    Touched,
-    Snapshot,
-    Channels,
-    Clock,
-    Columns,
-    Drawn,
-    Trial,
+    Redefined,
+    Changes,
 }
 
 impl Role {
@@ -76,7 +69,10 @@ pub(super) struct Exchange {
     /// What the client has received of the result.
     pub(super) has_columns: bool,
     pub(super) has_rows: bool,
-    pub(super) digest: Option<Digest>,
+    /// The beginning of the result, if that is kept.
+    pub(super) result: Option<BytesMut>,
+    /// It gets the rows of [`Value::Changes`].
+    pub(super) collector: Option<Collector>,
     /// Whether the `CommandComplete` of the result is held back, and then that message.
     pub(super) holds_tag: bool,
     pub(super) tag: Option<Frame>,
@@ -100,16 +96,29 @@ impl Exchange {
 
     /// Adds a statement of sequeld's own, with parameters in text form.
     pub(super) fn query(&mut self, sql: &str, values: &[Option<&str>], role: Role) {
+        self.execute(sql, values.iter().map(|value| value.map(str::as_bytes)), &[], role);
+    }
+
+    /// The same with a result in binary form.
+    pub(super) fn binary_query(&mut self, sql: &str, values: &[Option<&str>], purpose: Value) {
+        self.execute(sql, values.iter().map(|value| value.map(str::as_bytes)), &[1], Role::Value(purpose));
+    }
+
+    /// The same for a whole statement.
+    pub(super) fn statement(&mut self, statement: &Statement) {
+        self.execute(&statement.sql, statement.values.iter().map(Option::as_deref), &[], Role::Own);
+    }
+
+    fn execute<'a>(
+        &mut self,
+        sql: &str,
+        values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
+        results: &[i16],
+        role: Role,
+    ) {
         self.close(b'P', OWN);
         self.parse(sql, &[], Role::Own);
-        frontend::bind(
-            &mut self.out,
-            OWN,
-            OWN,
-            &[],
-            values.iter().map(|value| value.map(str::as_bytes)),
-            &[],
-        );
+        frontend::bind(&mut self.out, OWN, OWN, &[], values, results);
         frontend::execute(&mut self.out, OWN);
         self.pending.extend([Role::Own, role]);
         // An open portal would make COPY FREEZE fail.
@@ -129,12 +138,6 @@ impl Exchange {
         self.ignored += 1;
     }
 
-    /// Has the database check that a prepared statement still returns the same columns.
-    pub(super) fn revalidate(&mut self, statement: &str) {
-        frontend::describe(&mut self.out, b'S', statement);
-        self.pending.push_back(Role::Quiet);
-    }
-
     fn close(&mut self, kind: u8, name: &str) {
         frontend::close(&mut self.out, kind, name);
         self.pending.push_back(Role::Quiet);
@@ -152,16 +155,6 @@ impl Exchange {
         let values = statement.values.iter().map(Option::as_deref);
         frontend::bind(&mut self.out, portal, OWN, &statement.formats, values, &statement.results);
         self.pending.push_back(bind);
-    }
-
-    /// Adds a statement of which only the error matters.
-    pub(super) fn trial(&mut self, statement: &Statement, executes: bool) {
-        self.mutes_notices = true;
-        self.bind(OWN, statement, [Role::Value(Value::Trial), Role::Value(Value::Trial)]);
-        if executes {
-            frontend::execute(&mut self.out, OWN);
-            self.pending.push_back(Role::Value(Value::Trial));
-        }
     }
 
     /// Adds the messages of a unit, but not its `Execute`.
@@ -220,7 +213,8 @@ impl Exchange {
         }
     }
 
-    fn execute_to_end(&mut self, unit: &Unit) {
+    /// Adds that execution, without a limit on its rows.
+    pub(super) fn execute_to_end(&mut self, unit: &Unit) {
         let Some(execution) = &unit.execution else { return };
         frontend::execute(&mut self.out, execution.portal());
         self.pending.push_back(if execution.is_own { Role::Quiet } else { Role::Result });
@@ -243,7 +237,11 @@ impl Exchange {
                 !self.mutes_notices && self.notices > self.known_notices
             }
             (b'N', role) => !self.mutes_notices && !matches!(role, Role::Quiet),
-            (_, Role::Own | Role::Quiet | Role::Value(Value::Trial)) => false,
+            (_, Role::Own | Role::Quiet) => false,
+            (b'D', Role::Value(Value::Changes)) if self.collector.is_some() => {
+                self.collector.iter_mut().for_each(|collector| collector.take(response.body()));
+                false
+            }
             (_, Role::Value(value)) => {
                 self.values.extend((tag == b'D').then(|| (*value, response.clone())));
                 false
@@ -263,16 +261,15 @@ impl Exchange {
             }
             (_, Role::Result) => {
                 self.has_rows |= tag == b'D';
-                if let Some(digest) = &mut self.digest {
-                    if response.body().windows(UNNAMED_CURSOR.len()).any(|text| text == UNNAMED_CURSOR) {
-                        *digest = Digest::new(false);
-                    }
-                    digest.add(tag, response.body());
-                }
                 self.tag = (tag == b'C' && self.holds_tag).then(|| response.clone());
                 self.tag.is_none()
             }
         };
+        let is_result =
+            matches!((tag, role), (b'T' | b'n', Role::Client | Role::Columns) | (b'D' | b'C', Role::Result));
+        if let Some(result) = self.result.as_mut().filter(|result| is_result && result.len() <= MAX_NAMED) {
+            result.put_slice(response.bytes());
+        }
         if is_forwarded {
             to_client.put_slice(response.bytes());
         }
@@ -283,16 +280,9 @@ impl Exchange {
         }
     }
 
-    /// The rows of the queries with this purpose.
-    pub(super) fn rows(&self, purpose: Value) -> impl Iterator<Item = &Frame> {
-        self.values.iter().filter(move |(value, _)| *value == purpose).map(|(_, row)| row)
-    }
-
-    /// Their first columns, unless those are null.
-    pub(super) fn texts(&self, purpose: Value) -> impl Iterator<Item = String> {
-        self.rows(purpose).filter_map(|row| {
-            let value = (*Body(row.body()).list(Body::value).ok()?.first()?)?;
-            Some(String::from_utf8_lossy(value).into_owned())
-        })
+    /// The first value of the query with this purpose.
+    pub(super) fn value(&self, purpose: Value) -> Option<&[u8]> {
+        let (_, row) = self.values.iter().find(|(value, _)| *value == purpose)?;
+        *Body(row.body()).list(Body::value).ok()?.first()?
     }
 }

@@ -1,49 +1,50 @@
-//! Transactions that a client holds open between messages (`core::turn`).
+//! Transactions that run in the client's own session: those that it holds open between messages, and writes that
+//! depend on their session (`core::turn`).
 //!
-//! Such a transaction runs in the client's own session, one statement at a time. It is writable, but it never commits
-//! a write:
+//! Such a transaction is executed one statement at a time:
 //!
 //! - A read runs within a read-only savepoint, its *guard*. If the database reports a write, it is repeated as one.
-//! - A write waits for the turn, and is recorded in the `journal` (`writes`, `copy`).
-//! - A transaction that has had the turn ends with a rollback, and its journal goes to the log (`ending`).
+//! - The first write waits for the turn. From then on, the database notes what the session changes (`writes`, `copy`,
+//!   `definitions`).
+//! - At the commit, those changes go to the log first (`ending`).
 
-mod changes;
 mod class;
-mod clock;
 mod copy;
+mod definitions;
 mod ending;
 mod exchange;
 mod journal;
 mod locks;
+mod own_settings;
 mod reads;
 mod sqlite;
 mod unit;
 mod watch;
 mod writes;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use bytes::{BufMut, Bytes};
+use bytes::BufMut;
 
-pub(super) use class::{Class, is_repeatable};
-pub(super) use ending::aborted;
 use exchange::{Exchange, Role, Value};
 use journal::Journal;
-pub(super) use sqlite::SqliteState;
 use unit::Unit;
-use writes::{CheckedWrite, HeldTurn, PendingWrite};
+use writes::{HeldTurn, PendingWrite};
 
 use super::answers::is_fatal;
-use super::effects::Route;
 use super::group::{End, Group};
 use super::session::{Session, State};
 use super::settings::Own;
-use super::statements::Bound;
+use super::statements::{Bound, Prepared};
 use super::turns::Command;
+use crate::core::changes::too_large;
 use crate::core::request::MAX_BATCH;
-use crate::core::turn::Context;
 use crate::sql::{Dialect, Kind, Reach, Reaches};
 use crate::wire::{Frame, Message, empty, error_field};
+
+pub(super) use class::{Class, is_repeatable};
+pub(super) use ending::aborted;
+pub(super) use sqlite::SqliteState;
 
 /// The transaction block of a session.
 #[derive(Debug, Default)]
@@ -56,13 +57,10 @@ pub(super) struct Open {
     is_sealed: bool,
     /// Whether it may hold locks from before its turn.
     has_read: bool,
-    has_held_cursor: bool,
     /// Whether the client has got an error that the database has not seen.
     must_fail: bool,
     /// Whether it may have changed settings, which its end may revert.
     has_changed_settings: bool,
-    /// The settings that may have a value for this transaction only.
-    locals: BTreeSet<String>,
     /// The settings of sequeld from before it, once it may have changed them.
     own_settings: Option<Own>,
     /// What its statements may have done, and what it has defined.
@@ -70,10 +68,6 @@ pub(super) struct Open {
     definitions: Reaches,
     /// Statements of sequeld's own that precede the next exchange.
     pending: Vec<&'static str>,
-    /// Whether the reads before its turn are committed locally.
-    commits_reads: bool,
-    /// The statements that restore the session's channels if the commit fails.
-    channels: Vec<String>,
     turn: Option<HeldTurn>,
     journal: Journal,
 }
@@ -100,48 +94,54 @@ pub(super) struct Steps {
     /// What the first unit waits for.
     stage: Option<Stage>,
     exchange: Exchange,
-    /// The group, if it is one watched read; and its remainder, once that has to be ordered.
-    watched: Option<Group>,
-    unordered: Option<Group>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Turn,
     Catalog,
-    /// The log's answer to the end of the turn.
-    Replication {
-        commits: bool,
-    },
+    /// The log's answer to the changes. After the local commit, it has the error of that.
+    Replication(Option<Frame>),
     // The others wait for the database.
     /// Statements of sequeld's own, after which the unit starts again.
     Preparation,
     /// A check for a deadlock, while the session waits for its turn.
     Probe,
-    /// The description of a statement that skips all rows, and then has this tag.
-    Skipping(&'static str),
     /// The unit itself, unless it writes or ends the transaction. Some reads can still become writes.
     Forwarding {
         may_write: bool,
     },
-    /// A trial of a write with clock words, and the end of all trials.
-    Trial(Box<clock::Trials>),
-    Tried(Box<CheckedWrite>),
     Write(Box<PendingWrite>),
-    /// The end of the local transaction, with the context of its deferred triggers.
+    /// The end of a transaction that has nothing to replicate.
     Closing {
         commits: bool,
-        context: Option<Context>,
     },
-    /// The changes to the session, after the commit.
-    Repetition,
-    /// The former channels of the session, before the client gets this error of the commit.
-    Restoration(Bytes),
+    /// The changes of a transaction.
+    Collection,
+    /// The local commit of changes that are in the log.
+    Commit,
 }
 
 impl Steps {
-    pub(super) const fn is_repeating(&self) -> bool {
-        matches!(self.stage, Some(Stage::Repetition))
+    pub(super) const fn is_committed(&self) -> bool {
+        matches!(self.stage, Some(Stage::Commit))
+    }
+
+    fn statements(&self) -> impl Iterator<Item = &Prepared> {
+        self.units.iter().flat_map(|unit| &unit.execution).map(|execution| &*execution.bound.statement)
+    }
+
+    /// Whether the transaction ends without another message of the client.
+    fn is_self_contained(&self, mut block: Block) -> bool {
+        for statement in self.statements() {
+            match statement.class() {
+                _ if statement.copies_in => return false,
+                Class::Begin => block = Block::Explicit,
+                Class::Commit | Class::Rollback => return true,
+                _ => {}
+            }
+        }
+        block == Block::Implicit && self.end == End::Ready
     }
 }
 
@@ -180,11 +180,6 @@ impl Session {
         if is_simple && group.executed.is_empty() {
             empty(&mut self.to_client, b'I');
         }
-        let is_watched = group.route == Route::Watched
-            && !self.open.is_open()
-            && !self.needs_steps(&group)
-            && !self.locks_need_steps(&group);
-        let watched = is_watched.then(|| group.clone());
         let units = Unit::split(group);
         let exchange = Exchange::default();
         self.drive(Box::new(Steps {
@@ -195,8 +190,6 @@ impl Session {
             tag: None,
             stage: None,
             exchange,
-            watched,
-            unordered: None,
         }));
     }
 
@@ -208,8 +201,6 @@ impl Session {
             } else if self.open.block == Block::Implicit && (steps.end == End::Ready || steps.has_failed) {
                 let sql = if steps.has_failed { "ROLLBACK" } else { "COMMIT" };
                 self.push_own(&mut steps, sql);
-            } else if let Some(group) = steps.unordered.take().filter(|_| !steps.has_failed) {
-                return self.prepare(group);
             } else {
                 steps.tag.iter().for_each(|tag| self.to_client.put_slice(tag.bytes()));
                 self.discarding = steps.has_failed && steps.end == End::Flush;
@@ -259,7 +250,7 @@ impl Session {
             _ if !self.open.is_open() => self.begin_implicitly(steps),
             (Class::Mode, _) => self.set_modes(steps, &execution),
             (Class::Release(name) | Class::RollbackTo(name), _) => self.use_savepoint(steps, name),
-            (Class::Savepoint(_) | Class::Session { .. }, _) => self.forward(steps, false, false),
+            (Class::Savepoint(_) | Class::Session, _) => self.forward(steps, false, false),
             (Class::Read | Class::Lock | Class::Write, _) => {
                 self.access(steps, &execution);
             }
@@ -314,7 +305,7 @@ impl Session {
     fn on_exchanged(&mut self, steps: &mut Steps, stage: Stage, mut exchange: Exchange) {
         if self.transaction == b'I'
             && self.open.has_turn()
-            && !matches!(stage, Stage::Closing { .. } | Stage::Repetition | Stage::Restoration(_))
+            && !matches!(stage, Stage::Closing { .. } | Stage::Commit)
         {
             tracing::error!("a local transaction has ended within its turn; run `sequeld compare`");
             let error = Message::error(
@@ -325,7 +316,7 @@ impl Session {
             return self.end();
         }
         steps.units[0].messages.drain(..exchange.answered);
-        let has_notified = exchange.watch.as_ref().is_some_and(|watch| watch.has_notified);
+        let has_notified = exchange.watch.as_ref().is_some_and(|watch| watch.has_notified());
         match (exchange.error.clone(), stage) {
             (Some((error, purpose)), stage) => self.on_failed(steps, stage, exchange, &error, purpose),
             (None, Stage::Forwarding { may_write: true }) if has_notified => {
@@ -333,7 +324,7 @@ impl Session {
             }
             (None, _) if has_notified => self.refuse(steps, &watch::local_notification()),
             (None, stage) => {
-                exchange.watch.iter_mut().for_each(|watch| self.on_watched(watch));
+                exchange.watch.iter_mut().for_each(|watch| watch.release(&mut self.to_client));
                 self.open.pending.extend(exchange.has_guard.then_some("RELEASE sequel_guard"));
                 self.on_succeeded(steps, stage, exchange);
             }
@@ -342,25 +333,13 @@ impl Session {
 
     fn on_succeeded(&mut self, steps: &mut Steps, stage: Stage, exchange: Exchange) {
         match stage {
-            Stage::Skipping(tag) => self.on_skipped(steps, tag),
             Stage::Probe => steps.stage = Some(Stage::Turn),
             Stage::Forwarding { .. } => self.on_forwarded(steps),
-            Stage::Trial(trials) => self.on_trial(steps, trials, &exchange),
-            Stage::Tried(write) => {
-                self.begin_attempt(steps);
-                self.send_write(steps, *write);
-            }
             Stage::Write(write) => self.on_written(steps, *write, exchange),
-            Stage::Closing { commits, context } => {
-                self.on_resumed(context, &exchange);
-                self.journal_locks();
-                self.on_closed(steps, commits, &exchange);
-            }
-            Stage::Repetition => self.complete_block(steps, true),
-            Stage::Restoration(error) => self.fail_steps(steps, &error),
-            Stage::Preparation | Stage::Turn | Stage::Catalog | Stage::Replication { .. } => {
-                exchange.rows(Value::Settings).for_each(|row| self.settings.answer(row));
-            }
+            Stage::Closing { commits } => self.complete_block(steps, commits),
+            Stage::Collection => self.on_collected(steps, exchange),
+            Stage::Commit => steps.stage = Some(Stage::Replication(None)),
+            Stage::Preparation | Stage::Turn | Stage::Catalog | Stage::Replication(_) => {}
         }
     }
 
@@ -377,18 +356,14 @@ impl Session {
             return self.yield_turn(steps, &exchange, lock);
         }
         // The retry of a transaction whose snapshot was too old must not lose the same race.
-        self.takes_turn_early |= purpose == Some(Value::Time) && code == "40001";
+        self.takes_turn_early |= purpose == Some(Value::Fence) && code == "40001";
         match stage {
             Stage::Forwarding { may_write: true } if code == "25006" => {
                 self.on_hidden_write(steps, &exchange);
             }
-            Stage::Trial(trials) => self.on_trial(steps, trials, &exchange),
-            Stage::Repetition => self.on_repetition_failed(steps, error),
-            Stage::Write(write) if write.is_too_large => self.fail_steps(steps, &writes::too_large().bytes()),
-            Stage::Closing { .. } if self.transaction != b'I' => {
-                self.fail_steps(steps, error.bytes());
-                self.push_own(steps, "ROLLBACK");
-            }
+            Stage::Commit => steps.stage = Some(Stage::Replication(Some(error.clone()))),
+            Stage::Write(write) if write.is_too_large => self.fail_steps(steps, &too_large().bytes()),
+            Stage::Closing { .. } | Stage::Collection => self.fail_commit(steps, error.bytes()),
             _ => {
                 exchange.watch.iter_mut().for_each(|watch| watch.release(&mut self.to_client));
                 self.fail_steps(steps, error.bytes());

@@ -1,22 +1,16 @@
-//! The statements of an open transaction that are not replicated.
+//! The statements of an open transaction that do not write.
 
 use super::class::{declares_held_cursor, exports_snapshot};
 use super::exchange::Exchange;
-use super::unit::{Execution, Unit};
+use super::unit::Execution;
 use super::watch::local_notification;
 use super::{Block, Class, Stage, Steps, is_repeatable};
 use crate::server::front::answers::rows_before_write;
-use crate::server::front::group::{End, Item};
+use crate::server::front::group::End;
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
-use crate::sql::{Dialect, Statement, stores_rows};
+use crate::sql::{Dialect, Statement};
 use crate::wire::Message;
-
-/// The error for a cursor that the rollback before the commit would close.
-pub(super) fn held_cursor() -> Message {
-    Message::error("0A000", "a transaction that writes cannot have a cursor WITH HOLD")
-        .hint("Declare it in a transaction of its own, or without HOLD.")
-}
 
 impl Session {
     pub(super) fn is_read_only(&self) -> bool {
@@ -87,7 +81,14 @@ impl Session {
         }
         self.open.has_read |= self.open.is_open();
         // The planner calls functions.
-        self.forward(steps, binds && self.transaction == b'T', false);
+        self.forward(steps, binds && self.transaction == b'T' && !self.is_fenced(), false);
+    }
+
+    /// Whether PostgreSQL notes what the session writes, so that it needs no guard.
+    fn is_fenced(&self) -> bool {
+        self.dialect == Dialect::Postgres
+            && !self.is_read_only()
+            && self.open.turn.as_ref().is_some_and(|turn| turn.is_writing)
     }
 
     fn wants_turn_early(&self) -> bool {
@@ -111,45 +112,24 @@ impl Session {
         if reach.notifies && declares_held_cursor(&statement.tokens()) {
             return self.refuse(steps, &local_notification());
         }
-        if self.is_read_only() || execution.is_resumed || is_sqlite_noop {
+        let is_postgres = self.dialect == Dialect::Postgres;
+        let is_in_turn = is_postgres && self.open.has_turn();
+        if self.is_read_only() || execution.is_resumed && !is_in_turn || is_sqlite_noop {
             return self.forward(steps, true, false);
         }
-        if *class == Class::Write || execution.writes {
-            return self.write(steps, execution);
-        }
+        // The result of a named write is kept, which a second attempt would spoil.
+        let is_named = self.settings.request.is_some() && reach.writes;
+        let is_write = *class == Class::Write || execution.writes || reach.is_silent_write() || is_named;
         let tokens = statement.executed_tokens();
-        if declares_held_cursor(&tokens) {
-            if self.open.has_turn() {
-                return self.refuse(steps, &held_cursor());
-            }
-            self.open.has_held_cursor = true;
-        }
-        // The applier would not have the cursor.
-        let may_write = !tokens.is_one_of(0, &["copy", "declare", "fetch", "move"]);
-        let is_lock = *class == Class::Lock && self.dialect == Dialect::Postgres;
-        let is_locking_write =
-            is_lock && (stores_rows(&tokens) || tokens.call(&["nextval", "setval"]).is_some());
-        // These lock their rows when they are executed, which a guard would refuse.
-        let is_unguarded = is_lock && tokens.is_one_of(0, &["copy", "declare"]);
-        let may_call = || self.catalog.as_ref().is_some_and(|catalog| catalog.reads_computed_rows(&tokens));
-        let hides_write = is_locking_write
-            || reach.is_silent_write()
-            || is_lock && tokens.is(0, "copy") && may_call()
-            || statement.may_set
-                && self.catalog.as_ref().is_some_and(|catalog| {
-                    // A guard would stop the write of a function too late if the client has rows by then.
-                    is_lock && (catalog.is_called_by(&tokens) || self.has_new_functions())
-                });
-        if hides_write && may_write {
+        if is_in_turn && !exports_snapshot(&tokens) || is_write || *class == Class::Lock && is_postgres {
             self.write(steps, execution);
-        } else if hides_write {
-            let message = "a cursor or a COPY cannot write, or lock rows and call a user-defined function";
-            self.refuse(steps, &Message::error("0A000", message).hint("Use a plain SELECT."));
         } else if *class != Class::Read && !self.open.has_turn() || self.wants_turn_early() {
             self.request_turn(steps);
         } else {
             self.open.has_read = true;
-            self.forward(steps, !is_unguarded && !exports_snapshot(&tokens), may_write);
+            // A cursor cannot be fetched from again.
+            let may_write = !tokens.is_one_of(0, &["copy", "declare", "fetch", "move"]);
+            self.forward(steps, !exports_snapshot(&tokens), may_write);
         }
     }
 
@@ -170,34 +150,22 @@ impl Session {
                 )
         };
         if let Some(bound) = bound.filter(is_query) {
-            self.watch(&mut exchange, self.reach(bound), Some(bound), true);
+            self.watch(&mut exchange, &self.reach(bound), true);
         }
-        self.forward_unit(&mut exchange, &steps.units[0], is_guarded);
+        self.locks.has_new_turn = false;
+        // The sessions of SQLite are read-only unless they are told to write.
+        if is_guarded && self.dialect == Dialect::Postgres {
+            exchange.own("SET LOCAL transaction_read_only = on");
+        }
+        exchange.bind_unit(&steps.units[0]);
+        exchange.execute_unit(&steps.units[0]);
+        self.check_locks(&mut exchange);
         exchange.unwatch();
         exchange.has_guard = is_guarded && exchange.watch.is_some();
         if is_guarded && !exchange.has_guard {
             exchange.own("RELEASE sequel_guard");
         }
         self.send(steps, exchange, Stage::Forwarding { may_write: may_write && is_guarded });
-    }
-
-    fn forward_unit(&mut self, exchange: &mut Exchange, unit: &Unit, is_guarded: bool) {
-        // PostgreSQL refuses row locks when it binds a query, and the writes of its functions when they run.
-        let is_lock = unit.execution.as_ref().is_some_and(|own| *own.bound.statement.class() == Class::Lock);
-        let binds_first = is_lock && self.open.has_turn() && !self.is_read_only();
-        self.locks.has_new_turn = false;
-        if binds_first {
-            exchange.bind_unit(unit);
-        }
-        // The sessions of SQLite are read-only unless they are told to write.
-        if is_guarded && self.dialect == Dialect::Postgres {
-            exchange.own("SET LOCAL transaction_read_only = on");
-        }
-        if !binds_first {
-            exchange.bind_unit(unit);
-        }
-        exchange.execute_unit(unit);
-        self.check_locks(exchange);
     }
 
     /// Handles a unit that has succeeded.
@@ -221,17 +189,14 @@ impl Session {
                 let is_for_good = !journal.has_savepoints() && !self.open.has_turn();
                 self.open.is_sealed = is_for_good && self.is_read_only();
             }
-            Class::Session { transactional } => {
-                self.journal_command(&bound, *transactional);
-                self.track(&bound);
-            }
+            Class::Session => self.track(&bound),
             _ if bound.statement.may_set => self.track(&bound),
             _ => {}
         }
     }
 
     /// Tracks the changes of a statement to the session.
-    fn track(&mut self, bound: &Bound) {
+    pub(super) fn track(&mut self, bound: &Bound) {
         // These change no setting that a write carries, and come with every transaction.
         let known = matches!(bound.statement.class(), Class::Begin | Class::Mode)
             .then(|| self.settings.non_default.take());
@@ -246,16 +211,6 @@ impl Session {
     pub(super) fn on_hidden_write(&mut self, steps: &mut Steps, failed: &Exchange) {
         if failed.has_rows || failed.watch.as_ref().is_some_and(|watch| watch.is_released()) {
             return self.refuse(steps, &rows_before_write());
-        }
-        let is_bound = steps.units.len() == 1 && steps.units[0].messages.is_empty();
-        let uses_locks = self.locks.holds_any || !self.locks.calls.is_empty();
-        if let Some(group) = steps.watched.take().filter(|_| is_bound && !self.open.has_turn() && !uses_locks)
-        {
-            let sent = group.items.iter().take_while(|item| **item != Item::Result).count();
-            steps.unordered =
-                Some(group.from(0, sent, failed.has_columns || !steps.is_simple, failed.notices));
-            steps.units.clear();
-            return self.push_own(steps, "ROLLBACK");
         }
         if let Some(execution) = &mut steps.units[0].execution {
             (execution.writes, execution.notices) = (true, failed.notices);

@@ -6,20 +6,19 @@
 use std::time::Duration;
 
 use super::{Block, Class, Steps};
-use crate::core::request::{PRAGMAS, Request, SQLITE_CHECKS, Work};
-use crate::core::turn::Context;
+use crate::core::request::{PRAGMAS, Request, SQLITE_CHECKS};
 use crate::server::front::group::Group;
 use crate::server::front::session::Session;
 use crate::sql::{Control, Dialect, Kind};
-use crate::storage::sqlite::{LOCK_TIMEOUT, Pragmas, check_session_statement};
+use crate::storage::sqlite::{Pragmas, TIMEOUTS, check_session_statement};
 use crate::wire::{Body, Frame, Message};
 
 /// What the front end knows about a session of SQLite.
 #[derive(Debug, Default)]
 pub(in crate::server::front) struct SqliteState {
     pragmas: Pragmas,
-    /// How long a write may wait for another transaction; `None` is no limit.
-    pub(in crate::server::front) lock_timeout: Option<Duration>,
+    /// How long a write may wait for another transaction, and how long it may take; `None` is no limit.
+    pub(in crate::server::front) timeouts: [Option<Duration>; 2],
     /// Whether a `SAVEPOINT` has begun the transaction, so that its `RELEASE` commits.
     began_with_savepoint: bool,
     /// Whether nothing was written since an error. That may have ended a transaction which SQLite would have left
@@ -33,26 +32,20 @@ impl SqliteState {
         let mut body = Body(message.body());
         match (body.text(), body.text()) {
             (Ok(PRAGMAS), Ok(value)) => self.pragmas = Pragmas::decode(value),
-            (Ok(LOCK_TIMEOUT), Ok(value)) => {
-                self.lock_timeout = value.parse().ok().map(Duration::from_millis);
+            (Ok(TIMEOUTS), Ok(value)) => {
+                let mut limits = value.split(',').map(|limit| limit.parse().ok().map(Duration::from_millis));
+                self.timeouts = [limits.next().flatten(), limits.next().flatten()];
             }
             _ => return false,
         }
         true
     }
 
-    /// The context of the next write of a turn.
-    pub(super) fn context(&self, seed: u64) -> Context {
-        Context { seed, settings: Some(Vec::from_iter(self.pragmas.setting())) }
-    }
-
-    /// Adds the settings of a request. A script has them in its contexts, and its session has run the checks.
+    /// Adds the settings of a request.
     pub(in crate::server::front) fn complete(&mut self, request: &mut Request) {
         self.expects_rollback = false;
-        if matches!(request.work, Work::Statements(_)) {
-            request.settings.extend(self.pragmas.setting());
-            request.settings.push((SQLITE_CHECKS.to_owned(), String::new()));
-        }
+        request.settings.extend(self.pragmas.setting());
+        request.settings.push((SQLITE_CHECKS.to_owned(), String::new()));
     }
 
     /// Whether only the client's own session can give a group SQLite's meaning.
@@ -130,7 +123,7 @@ impl Session {
                 self.push_own(steps, "ROLLBACK");
             }
             _ if has_failed => return false,
-            Control::Commit => self.commit_with_pragmas(steps),
+            Control::Commit => self.close(steps, true),
             Control::BeginImmediate => self.begin_immediately(steps),
             Control::Savepoint(name) if name == "sequel_guard" => {
                 self.refuse(steps, &Message::error("42939", "the savepoint sequel_guard belongs to sequeld"));
@@ -140,7 +133,7 @@ impl Session {
                 if self.sqlite.began_with_savepoint && self.open.journal.find(name) == Some(0) =>
             {
                 self.open.opening.clear();
-                self.commit_with_pragmas(steps);
+                self.close(steps, true);
             }
             Control::Pragma(..) | Control::BusyTimeout(_) => self.forward(steps, false, false),
             _ => return false,
@@ -165,14 +158,6 @@ impl Session {
         } else {
             self.request_turn(steps);
         }
-    }
-
-    /// Commits. A pragma after the last write still decides which foreign keys the commit checks.
-    fn commit_with_pragmas(&mut self, steps: &mut Steps) {
-        if !self.open.journal.results.is_empty() {
-            self.open.journal.enter(self.sqlite.context(0));
-        }
-        self.close(steps, true);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Adds the statements of a request to a pipeline, between those that isolate it from other requests.
+//! Adds the statements of a request from the log to a pipeline, between those that isolate it from other requests.
 
 use super::Applier;
 use crate::core::Moment;
@@ -7,7 +7,6 @@ use crate::core::turn::Context;
 use crate::sql::begins_with;
 use crate::storage::postgres::pipeline::{Capture, Pipeline};
 use crate::storage::postgres::plans::plan_cache_mode;
-use crate::storage::postgres::session::{FIRST_MARKER, LAST_MARKER, MARKER_CHANNEL};
 use crate::storage::postgres::values::{array, seed_text, time_text};
 
 /// The names and the values of settings, as arrays.
@@ -17,10 +16,10 @@ fn arrays(plans: Option<(&str, &str)>, settings: &[(String, String)]) -> (String
     (array(settings.clone().map(|(name, _)| name)), array(settings.map(|(_, value)| value)))
 }
 
-/// Sends a marker to the request's client, if that wants to recognize its own notifications.
-fn mark(pipeline: &mut Pipeline, request: &Request, marker: &str) {
-    if let Some((_, channel)) = request.settings.iter().find(|(name, _)| name == MARKER_CHANNEL) {
-        pipeline.execute("mark", &[Some(channel), Some(marker)], Capture::Nothing);
+fn may_add_enum_value(sql: &str) -> bool {
+    begins_with(sql, &["alter", "call", "do"]) && {
+        let text = sql.to_ascii_lowercase();
+        ["type", "add", "value"].iter().all(|word| text.contains(word))
     }
 }
 
@@ -32,12 +31,18 @@ impl Applier {
         moment: Moment,
         wanted: bool,
     ) {
-        if self.savepoints {
+        // The changes of a turn never fail as a result, and need none of the precautions for equal outcomes.
+        let is_changes = matches!(request.work, Work::Changes(_));
+        if self.savepoints && !is_changes {
             pipeline.execute("savepoint", &[], Capture::Nothing);
         }
-        let script = if let Work::Script(script) = &request.work { Some(script) } else { None };
+        let script = if let Work::Script(script) | Work::Changes(script) = &request.work {
+            Some(script)
+        } else {
+            None
+        };
         let time = time_text(script.map_or(moment.time, |script| script.time));
-        let plans = plan_cache_mode(request);
+        let plans = if is_changes { None } else { plan_cache_mode(request) };
         let (names, values) = arrays(plans, &request.settings);
         self.history.execute(request, moment.position);
         // Only such a transaction can make deferrable constraints that are not known yet.
@@ -48,13 +53,12 @@ impl Applier {
             &[Some(&time), Some(&seed), Some(&names), Some(&values)],
             Capture::Nothing,
         );
-        mark(pipeline, request, FIRST_MARKER);
         // A script has a transaction of its own, in which all constraints have their initial mode.
         if has_deferred && script.is_none() {
             pipeline.execute("defer", &[], Capture::Nothing);
         }
         let capture = if wanted || request.name.is_some() { Capture::Rows } else { Capture::Tag };
-        if request.redefines() {
+        if request.redefines() && !is_changes {
             pipeline.execute("note", &[], Capture::Nothing);
         }
         let mut settings = &request.settings;
@@ -71,7 +75,12 @@ impl Applier {
                 );
             }
             let Some(statement) = request.statements().get(at) else { break };
+            // PostgreSQL 17 lets a transaction use a value that it adds to a new enum, unless it has a savepoint.
+            // Whether a request has one differs between servers, so this statement always does.
+            let nests = !is_changes && may_add_enum_value(&statement.sql);
+            nests.then(|| pipeline.execute("nest", &[], Capture::Nothing));
             self.prepared.execute(pipeline, statement, settings, capture);
+            nests.then(|| pipeline.execute("unnest", &[], Capture::Nothing));
             if let Some(data) = script.and_then(|script| script.inputs.get(&at)) {
                 pipeline.copy(data);
             }
@@ -86,7 +95,9 @@ impl Applier {
                 pipeline.execute("unlimited", &[], Capture::Nothing);
             }
         }
-        self.end_request(pipeline, request, has_deferred);
+        if !is_changes {
+            self.end_request(pipeline, request, has_deferred);
+        }
     }
 
     fn end_request(&self, pipeline: &mut Pipeline, request: &Request, has_deferred: bool) {
@@ -96,7 +107,6 @@ impl Applier {
         if has_deferred || self.has_failed_late {
             pipeline.execute("immediate", &[], Capture::Nothing);
         }
-        mark(pipeline, request, LAST_MARKER);
         if self.savepoints {
             // If the next request fails, the session waits with the settings of this one.
             pipeline.execute("no idle limit", &[], Capture::Nothing);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Applier;
+use crate::core::request::Work;
 use crate::core::{Done, Failure, Outcome, Reply, Step};
 use crate::storage::postgres::pipeline::{Answers, PipelineError};
 use crate::storage::postgres::values::{explain, first_value};
@@ -11,7 +12,7 @@ use crate::wire::{Frame, error_field};
 
 impl Applier {
     pub(super) fn outcome(&mut self, steps: &[Step], owners: &[usize], answers: Answers) -> Outcome {
-        let Answers { done, begun, failure } = answers;
+        let Answers { done, begun, failure, mut collector } = answers;
         let whole = owners.get(done.len()).copied().unwrap_or(steps.len());
         let mut frames = owners.iter().zip(done).peekable();
         let mut results = Vec::new();
@@ -20,7 +21,20 @@ impl Applier {
                 std::iter::from_fn(|| frames.next_if(|(owner, _)| **owner == index).map(|(_, bytes)| bytes));
             let own: Vec<Bytes> = own.filter(|bytes| !bytes.is_empty()).collect();
             match step {
-                Step::Execute { .. } => results.push(Done::Executed(Reply { failed: false, frames: own })),
+                Step::Execute { request, .. } => {
+                    results.push(self.writes.done(request, Reply { failed: false, frames: own }))
+                }
+                Step::Collect { named, .. } => {
+                    match collector.take().unwrap_or_default().finish(named, &self.writes.notifications) {
+                        Ok(changes) => results.push(Done::Collected(Box::new(changes))),
+                        Err(error) => {
+                            let reply = Reply { failed: true, frames: vec![error.bytes()] };
+                            let failure =
+                                Some(Failure::Error { code: error.code, message: error.message, reply });
+                            return Outcome { steps: index, results, failure };
+                        }
+                    }
+                }
                 Step::Recall { .. } => {
                     let known = own.first().and_then(first_value).and_then(|bytes| recall(&bytes));
                     results.push(Done::Recalled(known));
@@ -65,17 +79,23 @@ impl Applier {
     /// its notices.
     fn refused(&mut self, frame: &Frame, step: Option<&Step>, frames: Vec<Bytes>) -> Failure {
         let code = error_field(frame.body(), b'C').unwrap_or_default();
-        if code == "XXSEQ" && matches!(step, Some(Step::Finish { .. })) {
+        if code == "XXSEQ" && matches!(step, Some(Step::Begin { .. } | Step::Finish { .. })) {
             return Failure::Misplaced;
         }
         if code == "XXDEF" && matches!(step, Some(Step::Finish { .. })) {
+            return Failure::Repeat;
+        }
+        let is_write =
+            matches!(step, Some(Step::Execute { request, .. }) if matches!(request.work, Work::Write { .. }));
+        // The statements are no longer prepared in the next attempt.
+        if is_write && error_field(frame.body(), b'R') == Some("RevalidateCachedQuery") {
             return Failure::Repeat;
         }
         if code == "26000" && !std::mem::replace(&mut self.has_lost_prepared, true) {
             return Failure::Repeat;
         }
         self.has_failed_late |= matches!(step, Some(Step::Commit));
-        self.was_cancelled |= code == "57014";
+        self.was_cancelled |= code == "57014" && !is_write;
         // The PostgreSQL routine that raised the error.
         let code = match error_field(frame.body(), b'R') {
             // A stale prepared statement is a local matter.

@@ -13,12 +13,14 @@ pub(super) fn check(
     sql: &str,
     usage: &Usage,
     has_changes: bool,
+    is_replayed: bool,
 ) -> Result<(), Message> {
     for (counter, caller) in &usage.counters {
         let is_known = match (*counter, caller) {
             ("total_changes", _) => false,
             ("changes", _) if has_changes => true,
             (LAST_ROWID, _) if connection.last_insert_rowid() != 0 => true,
+            (LAST_ROWID, _) if !is_replayed && !all_have_rowids(connection, usage)? => false,
             (_, None) => *counter == LAST_ROWID && is_set_by_statement(sql),
             (_, Some(caller)) => {
                 let query = "SELECT sql FROM sqlite_schema WHERE type = 'trigger' AND name = ?";
@@ -32,6 +34,12 @@ pub(super) fn check(
         }
     }
     Ok(())
+}
+
+/// An insert into a table `WITHOUT ROWID` does not set the rowid.
+fn all_have_rowids(connection: &Connection, usage: &Usage) -> rusqlite::Result<bool> {
+    let mut query = connection.prepare("SELECT 1 FROM pragma_table_list(?) WHERE wr")?;
+    usage.targets.iter().try_fold(true, |all, table| Ok(all && !query.exists([table])?))
 }
 
 fn first_call(tokens: &Tokens<'_>, counter: &str) -> usize {

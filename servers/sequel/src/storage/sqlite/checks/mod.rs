@@ -1,7 +1,7 @@
 //! Fails a statement whose result would differ from that of one plain SQLite.
 //!
-//! SQLite's authorizer and update hook tell what the statement has done, also in triggers and views. Every server
-//! has to reach the same verdict, so a change of these rules needs a new value of `SQLITE_CHECKS`.
+//! SQLite's authorizer and update hook tell what the statement has done, also in triggers and views. For a request
+//! of 0.3.0, every server has to reach the verdict of that release.
 
 mod counters;
 mod purity;
@@ -34,6 +34,12 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// The tables that an `ALTER` changes.
+    pub(super) fn altered(&self, sql: &str) -> impl Iterator<Item = &String> {
+        let is_alter = crate::sql::begins_with(sql, &["alter"]);
+        self.tables.iter().filter(move |_| is_alter)
+    }
+
     pub(super) fn note(&mut self, context: &AuthContext<'_>) {
         match context.action {
             AuthAction::Function { function_name } => {
@@ -119,21 +125,24 @@ impl Checks {
     pub(super) fn before(&self, connection: &Connection, sql: &str, usage: &Usage) -> Result<(), Message> {
         self.present.lock().has_read_now = false;
         let mut had_largest = Vec::new();
-        for table in &usage.targets {
+        let is_replayed = self.present.is_replayed();
+        for table in usage.targets.iter().filter(|_| is_replayed) {
             had_largest.extend(has_largest_rowid(connection, table)?.then(|| table.clone()));
         }
         let mut state = self.state.lock();
         state.had_largest = had_largest;
         state.rowids.clear();
         state.changed_before = connection.total_changes();
-        counters::check(connection, sql, usage, state.has_changes)
+        counters::check(connection, sql, usage, state.has_changes, is_replayed)
     }
 
     /// Checks a statement that has succeeded.
     pub(super) fn after(&self, connection: &Connection, tag: &Tag, usage: &Usage) -> Result<(), Message> {
         self.state.lock().has_changes |= matches!(tag, Tag::Changes(_));
         let rowids = std::mem::take(&mut self.state.lock().rowids);
-        for (table, rowids) in rowids.iter().filter(|(_, rowids)| rowids.may_be_random) {
+        for (table, rowids) in
+            rowids.iter().filter(|(_, rowids)| rowids.may_be_random && self.present.is_replayed())
+        {
             let had_largest = rowids.highest == i64::MAX || self.state.lock().had_largest.contains(table);
             // The authorizer does not name the tables behind a virtual one.
             if had_largest || has_largest_rowid(connection, table)? {

@@ -1,29 +1,29 @@
-//! Executes requests on the one connection that writes.
+//! Executes the steps of a transaction on a connection that writes.
+
+mod changes;
+mod statements;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _, Params, Statement, params};
 
-use super::casts;
-use super::checks::{Checks, Usage};
+use super::changes::{Capture, Mark, schema_version};
+use super::checks::Checks;
 use super::deferred::{self, CommitGuard};
 use super::functions::RequestContext;
-use super::guard::{Guard, check_pragma};
-use super::parameters::Parameters;
+use super::guard::Guard;
 use super::pragmas::Pragmas;
-use super::rows::{Columns, Known, MAX_RESULT_BYTES, values};
-use super::tags::Tag;
 use crate::core::request::{Request, Work};
 use crate::core::turn::Context;
 use crate::core::{
     ANYWHERE, DEDUPLICATION_WINDOW, Done, Failure, Moment, Named, Outcome, Progress, Reply, Step,
 };
-use crate::sql;
 use crate::storage::{recall, remember};
-use crate::wire::{Message, command_complete, empty};
+use crate::wire::Message;
+use statements::Prepared;
 
 /// Creates the table of [`FORGET_CHANGES`].
 pub(super) const CREATE_SCRATCH: &str =
@@ -34,9 +34,6 @@ pub(super) const FORGET_CHANGES: [&str; 2] = [
     "INSERT OR REPLACE INTO temp._sequel_none VALUES (0)",
     "UPDATE temp._sequel_none SET id = 0 WHERE id = 1",
 ];
-
-/// The capacity of the statement cache.
-const MAX_PREPARED: usize = 256;
 
 /// How long another program may lock the database before that counts as a fault.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,42 +62,43 @@ pub(super) struct Writer<'c> {
     redefined: bool,
     /// The requests that the transaction has executed so far.
     done: Vec<(Arc<Request>, Moment)>,
-}
-
-/// A cached client statement.
-struct Prepared<'c> {
-    /// The text translated for SQLite.
-    sql: String,
-    statement: Statement<'c>,
-    /// The types that the client specified, and the resolved parameters.
-    named: Vec<u32>,
-    parameters: Parameters,
-    known: Known,
-    tag: Tag,
-    usage: Usage,
+    /// The version of the schema at the start of the transaction. The other connection may change it.
+    version: i64,
+    /// If it executes writes: their changes, and a connection that sees the last commit.
+    capture: Option<(Capture, &'c Connection)>,
+    /// What was collected before the current request.
+    mark: Mark,
+    /// Whether triggers and constraints are off, to apply the changes of other servers.
+    is_applying: bool,
 }
 
 impl<'c> Writer<'c> {
+    /// `other` guards its commits. With `committed`, it executes writes.
     pub(super) fn new(
         connection: &'c Connection,
-        commit_guard: CommitGuard<'c>,
-        guard: Guard,
-        present: RequestContext,
-        checks: Checks,
+        other: &'c Connection,
+        (guard, present, checks): (Guard, RequestContext, Checks),
+        committed: Option<&'c Connection>,
     ) -> rusqlite::Result<Self> {
+        let capture = committed.map(|committed| (Capture::default(), committed));
+        capture.iter().try_for_each(|(capture, _)| capture.install(connection))?;
         Ok(Self {
             connection,
             guard,
             present,
             checks,
             pragmas: None,
-            commit_guard,
+            commit_guard: CommitGuard::new(other)?,
             own: HashMap::new(),
             prepared: HashMap::new(),
             durable: None,
             deferred: deferred::exist(connection)?,
             redefined: false,
             done: Vec::new(),
+            version: -1,
+            capture,
+            mark: Mark::default(),
+            is_applying: false,
         })
     }
 
@@ -120,7 +118,11 @@ impl<'c> Writer<'c> {
         let done = match step {
             Step::Begin { durable, .. } => self.begin(durable),
             // SQLite's counters are transactional.
-            Step::SetBack(_) => Ok(()),
+            Step::KeepDraws => Ok(()),
+            Step::Collect { named, .. } => {
+                let changes = self.collect(&named).map_err(|message| failure(Vec::new(), message))?;
+                return Ok(Some(Done::Collected(Box::new(changes))));
+            }
             Step::Recall { name, since } => {
                 return self
                     .recall(&name, since)
@@ -164,6 +166,8 @@ impl<'c> Writer<'c> {
         }
         self.done.clear();
         self.checks.begin();
+        let version = schema_version(self.connection)?;
+        self.redefined |= std::mem::replace(&mut self.version, version) != version;
         // The last transaction may have been rolled back.
         self.refresh_schema()?;
         self.redefined = false;
@@ -173,6 +177,7 @@ impl<'c> Writer<'c> {
     fn open(&mut self) -> rusqlite::Result<()> {
         // An uncommitted transaction may still hold the commit guard.
         self.commit_guard.release();
+        self.capture.iter_mut().try_for_each(|(capture, _)| capture.begin(self.connection, false))?;
         self.commit_guard.hold()?;
         self.connection.busy_timeout(BUSY_TIMEOUT)?;
         self.own("BEGIN IMMEDIATE", []).map(drop)
@@ -193,7 +198,10 @@ impl<'c> Writer<'c> {
     fn execute(&mut self, request: Arc<Request>, moment: Moment, wanted: bool) -> Result<Reply, Failure> {
         let keep = wanted || request.name.is_some();
         let mut frames = Vec::with_capacity(request.statements().len());
-        let result = self.perform(&request, moment, keep, &mut frames);
+        let result = match &request.work {
+            Work::Changes(script) => self.apply(script),
+            _ => self.perform(&request, moment, keep, &mut frames),
+        };
         self.guard.watch(false);
         match result {
             Ok(()) => {
@@ -201,7 +209,13 @@ impl<'c> Writer<'c> {
                 Ok(Reply { failed: false, frames })
             }
             Err(message) => {
-                if self.connection.is_autocommit() && crate::core::errors::is_result(&message.code) {
+                // Earlier writes would not have the same results again.
+                if self.connection.is_autocommit() && self.capture.is_some() && !self.done.is_empty() {
+                    return Err(Failure::Repeat);
+                }
+                if self.connection.is_autocommit()
+                    && (self.capture.is_some() || crate::core::errors::is_result(&message.code))
+                {
                     self.repeat().map_err(|message| failure(Vec::new(), message))?;
                 }
                 // A deferred violation is the last statement's error, as at SQLite's own autocommit.
@@ -222,6 +236,7 @@ impl<'c> Writer<'c> {
             result?;
             self.done.push((request, moment));
         }
+        self.mark = Mark::default();
         self.own(SAVEPOINT, []).map(drop).map_err(explain)
     }
 
@@ -234,12 +249,18 @@ impl<'c> Writer<'c> {
         frames: &mut Vec<Bytes>,
     ) -> Result<(), Message> {
         self.own(SAVEPOINT, [])?;
+        self.mark = self.capture.as_ref().map(|(capture, _)| capture.mark()).unwrap_or_default();
+        self.set_applying(false)?;
         self.forget_changes()?;
         self.set_pragmas(&request.settings)?;
         let script = if let Work::Script(script) = &request.work { Some(script) } else { None };
         let context = |at: usize| script.and_then(|script| script.contexts.get(&at));
         let moment = Moment { time: script.map_or(moment.time, |script| script.time), ..moment };
-        self.present.begin(moment);
+        if self.capture.is_some() {
+            self.present.begin_now()
+        } else {
+            self.present.begin(moment)
+        }
         let before = self.connection.total_changes();
         // Violations outlast the table that has deferred them.
         let mut may_defer = self.deferred;
@@ -289,56 +310,6 @@ impl<'c> Writer<'c> {
         FORGET_CHANGES.into_iter().try_for_each(|sql| self.own(sql, []).map(drop))
     }
 
-    /// Executes a statement of a client.
-    fn statement(
-        &mut self,
-        statement: &sql::Statement,
-        keep: bool,
-        is_checked: bool,
-    ) -> Result<Bytes, Message> {
-        self.guard.watch(true);
-        let mut out = BytesMut::new();
-        let Some(mut prepared) = self.prepare(statement)? else {
-            empty(&mut out, b'I');
-            return Ok(out.freeze());
-        };
-        prepared.parameters.bind(&mut prepared.statement, &statement.formats, &statement.values)?;
-        let changed = self.connection.total_changes();
-        let (kept, rows) = if is_checked {
-            self.checked_rows(&mut prepared, keep)?
-        } else {
-            rows(&mut prepared.statement, keep).map_err(|error| self.guard.explain(&error))?
-        };
-        let is_change = self.connection.total_changes() > changed;
-        let changes = if is_change { self.connection.changes() } else { 0 };
-        if keep {
-            self.answer(&mut out, &prepared, statement, kept);
-        }
-        command_complete(&mut out, &prepared.tag.text(rows, changes));
-        if let Tag::Definition(_) = prepared.tag {
-            self.redefined = true;
-            drop(prepared);
-            self.refresh_schema().map_err(|error| super::errors::message(&error))?;
-        } else if !self.redefined {
-            if self.prepared.len() >= MAX_PREPARED {
-                self.prepared.clear();
-            }
-            self.prepared.insert(statement.sql.clone(), prepared);
-        }
-        Ok(out.freeze())
-    }
-
-    fn checked_rows(&self, prepared: &mut Prepared<'_>, keep: bool) -> Result<(CapturedRows, u64), Message> {
-        let Prepared { sql, statement, tag, usage, .. } = prepared;
-        self.checks.before(self.connection, sql, usage)?;
-        let result = rows(statement, keep);
-        match &result {
-            Ok(_) => self.checks.after(self.connection, tag, usage)?,
-            Err(error) => self.checks.after_failure(self.connection, sql, usage, error)?,
-        }
-        result.map_err(|error| self.guard.explain(&error))
-    }
-
     /// Invalidates everything derived from a changed schema. Statements prepared before the DDL commits are
     /// not cached, since a rollback would make them stale.
     fn refresh_schema(&mut self) -> rusqlite::Result<()> {
@@ -349,65 +320,12 @@ impl<'c> Writer<'c> {
         Ok(())
     }
 
-    /// Prepares a statement, unless it is prepared already. There is none in a text without words.
-    fn prepare(&mut self, statement: &sql::Statement) -> Result<Option<Prepared<'c>>, Message> {
-        if let Some(prepared) = self.prepared.remove(&statement.sql)
-            && prepared.named == statement.types
-        {
-            return Ok(Some(prepared));
-        }
-        check_pragma(&statement.sql)?;
-        let sql = casts::translate(&statement.sql);
-        let (prepared, usage) = match self.guard.prepare(self.connection, &sql) {
-            Err(rusqlite::Error::Empty) => return Ok(None),
-            prepared => prepared.map_err(|error| self.guard.explain(&error))?,
-        };
-        let named = statement.types.clone();
-        let parameters = Parameters::of(self.connection, &prepared, &sql, &named)?;
-        Ok(Some(Prepared {
-            statement: prepared,
-            named,
-            parameters,
-            known: Known::default(),
-            tag: Tag::of(&sql),
-            usage,
-            sql: sql.into_owned(),
-        }))
-    }
-
-    /// Writes what comes before `CommandComplete`. The statement is done even if its rows cannot be written.
-    fn answer(
-        &self,
-        out: &mut BytesMut,
-        prepared: &Prepared<'_>,
-        statement: &sql::Statement,
-        kept: CapturedRows,
-    ) {
-        let Some(rows) = kept else {
-            let message = "the statement was executed, but its rows exceed 64 MiB";
-            Message::error("54000", message).hint("SELECT them.").put(out);
-            return;
-        };
-        // A client that requests no description now has received the declared types earlier.
-        let known = prepared.known.of(self.connection, &prepared.statement, &prepared.sql);
-        let columns = Columns::of(&prepared.statement, known, statement.describe.then_some(&rows[..]));
-        if statement.describe {
-            columns.describe(out, &statement.results);
-        }
-        let start = out.len();
-        for row in &rows {
-            if let Err(message) = columns.put(out, &statement.results, row.iter().map(Into::into)) {
-                out.truncate(start);
-                let message = Message { detail: Some("The statement was executed.".to_owned()), ..message };
-                message.put(out);
-                return;
-            }
-        }
-    }
-
     fn undo(&mut self) -> rusqlite::Result<()> {
         self.own(UNDO, [])?;
         self.own(RELEASE, [])?;
+        self.capture
+            .iter_mut()
+            .try_for_each(|(capture, _)| capture.roll_back_to(self.connection, self.mark))?;
         self.refresh_schema()
     }
 
@@ -448,28 +366,4 @@ fn failure(mut frames: Vec<Bytes>, message: Message) -> Failure {
     frames.push(message.bytes());
     let reply = Reply { failed: true, frames };
     Failure::Error { code: message.code, message: message.message, reply }
-}
-
-/// The rows for a client; `None` if they exceed the limit.
-type CapturedRows = Option<Vec<Vec<rusqlite::types::Value>>>;
-
-/// Executes a statement to its end. Returns its rows, and how many there were.
-fn rows(statement: &mut Statement<'_>, keep: bool) -> rusqlite::Result<(CapturedRows, u64)> {
-    let (mut kept, mut size, mut count) = (Some(Vec::new()), 0, 0);
-    let mut rows = statement.raw_query();
-    while let Some(row) = rows.next()? {
-        count += 1;
-        if !keep {
-            continue;
-        }
-        if let Some(rows) = &mut kept {
-            let row = values(row);
-            size += row.iter().map(super::rows::size).sum::<usize>();
-            rows.push(row);
-        }
-        if size > MAX_RESULT_BYTES {
-            kept = None;
-        }
-    }
-    Ok((kept, count))
 }
