@@ -36,7 +36,7 @@ pub struct Skip {
     /// executes it again records new ones
     #[arg(long)]
     pub outcomes_only: bool,
-    /// Remove the batch even if it has recorded outcomes, in which case its writes may have been acknowledged
+    /// Remove the batch even if it is committed, in which case its writes may have been acknowledged
     #[arg(long, conflicts_with = "outcomes_only")]
     pub force: bool,
     /// Also discard the recorded outcomes of all later batches, which may depend on those of this one
@@ -108,7 +108,13 @@ impl Skip {
         }
         let (record, mut deleted) = (records::path(root, self.position), vec![hold_path(root)]);
         session.sync(root).await?;
+        let decision = decisions::read(session, root, self.position).await;
         match (session.read(&record).await?.is_some(), self.outcomes_only) {
+            (false, false) if !self.force && matches!(decision, Ok(Some(Decision::Commit(_)))) => {
+                return refused(
+                    "the write is committed, and may have been acknowledged: --force removes it".to_owned(),
+                );
+            }
             (true, false) if !self.force => {
                 return refused(
                     "the batch has recorded outcomes, so its writes may have been acknowledged: --outcomes-only \
@@ -146,7 +152,7 @@ impl Skip {
             return Ok(());
         }
         let mut requests = Batch::decode(&data).map(|batch| batch.requests).unwrap_or_default();
-        if let Ok(Some(Decision::Commit(script))) = decisions::read(session, root, self.position).await {
+        if let Ok(Some(Decision::Commit(script))) = decision {
             requests.push(script);
         }
         for statement in requests.iter().flat_map(|request| request.statements()) {

@@ -63,6 +63,8 @@ pub enum Input {
     Committed(Ticket),
     /// A client cancels its write, or a session gives up its turn, granted or not. It may still be writing.
     Withdraw(Ticket),
+    /// The database has not answered a probe during the turn at this position.
+    Stalled(u64),
     /// Whether a server of 0.3.0 is registered.
     OlderServers(bool),
     /// The turn at this position is decided, by whichever server.

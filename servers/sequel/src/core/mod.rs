@@ -239,6 +239,7 @@ impl Core {
             Input::Committed(ticket) => {
                 self.applier.session_committed(now, ticket, &mut self.sequencer, &mut outputs)
             }
+            Input::Stalled(position) => self.applier.stalled(position, &mut self.sequencer, &mut outputs),
             Input::OlderServers(exist) => self.applier.has_older_servers = exist,
             Input::Withdraw(ticket) => self.applier.withdraw(ticket, &mut self.sequencer, &mut outputs),
             Input::Decided(position, decision) => self.applier.decided(position, decision),

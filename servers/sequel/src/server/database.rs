@@ -21,7 +21,7 @@ use crate::core::{Failure, Input, Outcome, Progress, Step};
 use crate::storage::postgres::Redefinitions;
 use crate::storage::{Database, DatabaseError, Installation, Instance, Interrupter};
 
-/// Steps that take this long may be blocked, within a function, on a table that is being checksummed.
+/// Steps or a turn that take this long may be blocked on a table that is being checksummed.
 const PREEMPT_AFTER: Duration = Duration::from_secs(2);
 
 /// The parts of the server that a database task needs.
@@ -77,6 +77,10 @@ impl<D: Database> DatabaseTask<D> {
                     if self.context.events.send(Event::Input(lost(reason))).await.is_err() {
                         return None;
                     }
+                    continue;
+                }
+                true = has_long_turn(&mut self.context.status), if self.context.checksummer.is_working() => {
+                    self.context.checksummer.preempt().await;
                     continue;
                 }
             };
@@ -231,6 +235,10 @@ impl<D: Database> DatabaseTask<D> {
         info!(position = progress.position, "opened the database");
         Ok(progress)
     }
+}
+
+async fn has_long_turn(status: &mut watch::Receiver<Status>) -> bool {
+    status.wait_for(|status| status.has_held_turn_for(PREEMPT_AFTER)).await.is_ok()
 }
 
 /// Reports a connection that broke between two steps. Clients have to wait, since the database may have lost

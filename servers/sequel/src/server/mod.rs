@@ -17,6 +17,7 @@ mod maintenance;
 mod migration;
 mod orderer;
 mod owner;
+mod probe;
 pub(crate) mod records;
 mod roles;
 pub mod servers;
@@ -158,6 +159,10 @@ pub struct Status {
 }
 
 impl Status {
+    fn has_held_turn_for(&self, time: Duration) -> bool {
+        self.turn.as_ref().is_some_and(|turn| turn.sender == self.sender && turn.seconds >= time.as_secs())
+    }
+
     /// Why clients should not wait for this server.
     fn unavailable_reason(&self) -> Option<String> {
         self.finding.outvoted.then(|| OUTVOTED.to_owned()).or_else(|| self.trouble.clone())
@@ -372,6 +377,7 @@ fn serve(
     if let Some(postmaster) = &postmaster {
         budget = config.max_cost.map(|most| Budget::new(postmaster.clone(), most));
         catalog = Some(CatalogCache::new(postmaster.clone(), redefinitions));
+        tasks.spawn(probe::run(orderer.clone(), postmaster.clone()));
         let service = Arc::new(Locks::new(orderer.clone()));
         let (monitor, monitoring) = LockMonitor::new(postmaster.clone());
         locks = Some((Arc::clone(&service), monitor));

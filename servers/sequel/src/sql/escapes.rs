@@ -12,7 +12,7 @@ use super::{Tokens, begins_with};
 /// A statement of PostgreSQL with the same meaning, without `U&"…"` names, and with each body in one literal that
 /// has no escapes. An invalid escape stays, for PostgreSQL to refuse.
 #[must_use]
-pub fn unescaped(sql: &str) -> Cow<'_, str> {
+pub(crate) fn unescaped(sql: &str) -> Cow<'_, str> {
     unescaped_at(sql, 0)
 }
 

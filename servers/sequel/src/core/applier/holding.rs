@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quorumkv_mutants::mutant;
 
-use super::{Applier, State};
+use super::{Applier, FAILURES_UNTIL_STUCK, State};
 use crate::core::changes::Changes;
 use crate::core::request::Batch;
 use crate::core::sequencer::Sequencer;
@@ -144,6 +144,25 @@ impl Applier {
             Phase::Proposed => held.has_session &= is_open,
             Phase::Decided(since) => held.has_session &= is_open && now - since < COMMIT_TIMEOUT,
             Phase::Writing => {}
+        }
+    }
+
+    /// Ends a turn in which the database hangs. The server takes no other until that has committed again.
+    pub(in crate::core) fn stalled(
+        &mut self,
+        position: u64,
+        sequencer: &mut Sequencer,
+        outputs: &mut Vec<Output>,
+    ) {
+        if self
+            .turns
+            .held
+            .as_ref()
+            .is_some_and(|held| held.position == position && held.phase == Phase::Writing)
+        {
+            (self.failures, self.trouble) =
+                (FAILURES_UNTIL_STUCK, Some("the database does not respond".to_owned()));
+            self.abandon(aborted("its database does not respond"), sequencer, outputs);
         }
     }
 

@@ -1,9 +1,8 @@
 //! Long-running and non-terminating writes.
 //!
-//! Writes have no timeout, since it would fire only on the slower servers. The server reports the position
-//! instead, and an operator may remove the batch from the log. Removal has two phases, or one server could
-//! finish the batch while the others skip it: all servers first stop before it (a [`Hold`]), and then it is
-//! replaced.
+//! What is in the log has no timeout, since that would fire only on the slower servers. The server reports the
+//! position instead, and an operator may remove the batch from the log. Removal has two phases, or one server could
+//! finish the batch while the others skip it: all servers first stop before it (a [`Hold`]), and then it is replaced.
 
 use quorumkv_mutants::mutant;
 
@@ -68,7 +67,8 @@ impl Applier {
 
     /// The hold at which this server has stopped, with the batch queued.
     pub(in crate::core) fn held(&self) -> Option<Hold> {
-        self.hold.filter(|_| self.holds(self.progress.position) && self.is_idle() && !self.queue.is_empty())
+        let has_stopped = self.is_idle() && self.turns.held.is_none() && !self.queue.is_empty();
+        self.hold.filter(|_| self.holds(self.progress.position) && has_stopped)
     }
 
     /// Whether the database is open, and has no transaction.

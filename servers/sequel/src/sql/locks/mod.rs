@@ -8,7 +8,7 @@ mod wrappers;
 use std::time::Duration;
 
 use wrappers::is_wrapper;
-pub use wrappers::with_lock_wrappers;
+pub(crate) use wrappers::with_lock_wrappers;
 
 use super::Tokens;
 

@@ -22,7 +22,7 @@ const FUNCTIONS: &[&str] = &[
 
 /// A statement that calls the wrappers, also in its body.
 #[must_use]
-pub fn with_lock_wrappers(sql: &str) -> Cow<'_, str> {
+pub(crate) fn with_lock_wrappers(sql: &str) -> Cow<'_, str> {
     if ["dvisory_", "DVISORY_"].iter().any(|part| sql.contains(part)) {
         rewritten(sql, 0).into()
     } else {

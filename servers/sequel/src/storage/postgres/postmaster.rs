@@ -125,6 +125,11 @@ impl Postmaster {
         Ok(link)
     }
 
+    /// Returns once a login was accepted or refused.
+    pub(crate) async fn probe(&self) {
+        drop(self.open("sequeld probe").await);
+    }
+
     /// Records the postmaster of the applier's new session. The server must not serve at that time.
     pub(super) fn set_applier(&self, start_time: StartTime) {
         self.known.send_modify(|known| known.applier = start_time);

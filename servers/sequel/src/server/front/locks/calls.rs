@@ -34,10 +34,6 @@ impl Calls {
         self.0.len() <= MAX_CALLS
     }
 
-    pub(in crate::server::front) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(in crate::server::front) fn clear(&mut self) {
         self.0 = Vec::new();
     }
