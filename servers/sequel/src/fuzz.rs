@@ -8,9 +8,7 @@ use quorumkv_fuzzing::{Case, fuzz, texts};
 use crate::core::locks::LockTable;
 use crate::core::request::{Batch, Request, Work};
 use crate::core::turn::Script;
-use crate::sql::{
-    self, Catalog, ClockWord, Control, CopyFormat, Dialect, Statement, Template, Tokens, kind, split, write,
-};
+use crate::sql::{self, Catalog, Control, Dialect, Reaches, Statement, Template, Tokens, kind, split};
 use crate::wire::{Bind, Frame, Message, Parse, error_field};
 
 /// Mutations seldom spell a keyword, so the samples have many.
@@ -87,28 +85,18 @@ fn message_of_a_client() {
     });
 }
 
-/// Splitting yields substrings of the text, and rewriting them terminates.
+/// Splitting yields substrings of the text, and classifying them terminates.
 #[test]
 fn statement() {
     fuzz!(texts(STATEMENTS), |case: &mut Case| {
         let Ok(sql) = std::str::from_utf8(&case.bytes) else { return };
-        let body = serde_json::json!({ "text": sql, "has_own_path": true });
-        let definitions = serde_json::json!({
-            "tables": [{ "name": "t", "keys": [["a"]], "unique": ["a"], "defaults": [{ "column": "a", "expression": body }] }],
-            "functions": [{ "name": "f", "body": body }],
-        });
-        let catalog = Catalog::new(serde_json::from_value(definitions).expect("definitions"));
+        let (catalog, mut defined) = (Catalog::default(), Reaches::default());
         for dialect in [Dialect::Postgres, Dialect::Sqlite] {
             for statement in split(dialect, sql) {
                 assert!(sql.contains(statement) && !statement.is_empty());
-                let _ = kind(dialect, &Tokens::in_dialect(dialect, statement));
-                if let Ok(write) = write(dialect, statement, &catalog) {
-                    // The guard of a cast is the longest addition.
-                    assert!(
-                        write.sql.len()
-                            <= 16 * statement.len() + 256 * write.sql.matches("(CASE WHEN").count() + 64
-                    );
-                }
+                let tokens = Tokens::in_dialect(dialect, statement);
+                catalog.define(statement, &mut defined);
+                let _ = (kind(dialect, &tokens), catalog.reach(&tokens, &defined));
             }
         }
     });
@@ -119,41 +107,18 @@ fn statement() {
 fn statement_in_a_session() {
     fuzz!(texts(&[STATEMENTS, &["1.5 min"]].concat()), |case: &mut Case| {
         let Ok(text) = std::str::from_utf8(&case.bytes) else { return };
-        let _ = (sql::check_escaped_quotes(text), sql::parse_timeout(text), sql::has_clock_word(text));
+        let _ = (sql::parse_timeout(text), sql::has_clock_word(text));
         let mut prepared: Option<Template> = None;
-        for text in split(Dialect::Postgres, &sql::unescaped(text)) {
+        for text in split(Dialect::Postgres, text) {
             let tokens = Tokens::of(text);
             let _ = (Control::of(&tokens), Control::of(&Tokens::in_dialect(Dialect::Sqlite, text)));
             let _ = (sql::block_body(&tokens), sql::stores_rows(&tokens), sql::bypasses_read_only(&tokens));
-            let _ = (sql::tag_without_rows(&tokens), sql::with_lock_wrappers(text));
+            let _ = (sql::is_definition(&tokens), sql::is_pure(&tokens), sql::rewritten(text));
             let _ = prepared
                 .take()
                 .filter(|_| tokens.is(0, "execute"))
                 .map(|template| template.fill(text, &tokens));
             prepared = Template::of(text, &tokens).map(|(_, template)| template);
-            let mut statement = Statement { sql: text.to_owned(), ..Statement::default() };
-            for word in ClockWord::all(&statement).iter().rev() {
-                word.replace(&mut statement, "2020-01-01");
-            }
-        }
-    });
-}
-
-/// The first line is a `COPY`, and the rest is its data.
-#[test]
-fn copy_data() {
-    let samples = texts(&[
-        "COPY s.t (a, b) FROM STDIN\nx\\t\tn\\157w\n\\N\t{\\x74oday}\r\n\\.\n",
-        "COPY t FROM STDIN (FORMAT csv, HEADER, DELIMITER ';', ESCAPE E'\\\\', NULL 'n')\na;b\n\"\\\"\";\"now\";(now)\n",
-    ]);
-    let (types, clock) =
-        (["other", "time", "mixed"].map(String::from), ["1 2", "3", "4", "5"].map(String::from));
-    fuzz!(samples, |case: &mut Case| {
-        let (copy, data) =
-            case.bytes.split_at(case.bytes.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1));
-        let Some(format) = CopyFormat::of(&String::from_utf8_lossy(copy)) else { return };
-        if let Ok(Some(pinned)) = format.pin(data, &types, &clock) {
-            assert!(pinned.len() <= 4 * data.len());
         }
     });
 }

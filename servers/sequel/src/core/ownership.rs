@@ -40,9 +40,8 @@ mod tests {
     #[test]
     fn a_remembered_result_belongs_to_its_login() {
         let reply = Reply { failed: true, frames: vec![Message::error("23505", "a secret").bytes()] };
-        let request = Request { settings: vec![(LOGIN.to_owned(), "ann".to_owned())], ..Request::default() };
-        assert!(belongs_to_other_login(&marked(&reply, &request), "bob"));
-        assert!(!belongs_to_other_login(&marked(&reply, &request), "ann"));
-        assert!(!belongs_to_other_login(&marked(&reply, &Request::default()), "bob"));
+        assert!(belongs_to_other_login(&marked(&reply, Some("ann")), "bob"));
+        assert!(!belongs_to_other_login(&marked(&reply, Some("ann")), "ann"));
+        assert!(!belongs_to_other_login(&marked(&reply, None), "bob"));
     }
 }

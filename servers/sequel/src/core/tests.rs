@@ -105,7 +105,8 @@ fn steps(outputs: &[Output]) -> String {
             Work::Statements(statements) => statements[0].sql.clone(),
             work => format!("{work:?}"),
         },
-        Step::SetBack(sequences) => format!("set back {sequences:?}"),
+        Step::KeepDraws => "keep draws".to_owned(),
+        Step::Collect { .. } => "collect".to_owned(),
         Step::Undo => "undo".to_owned(),
         Step::Finish { previous, progress, named } => {
             format!("finish {previous}-{} with {} names", progress.position, named.len())

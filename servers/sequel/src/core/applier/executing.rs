@@ -97,10 +97,14 @@ impl Applier {
                 self.retry_singly(now, *transaction, outputs);
             }
             failure => {
-                // Another turn might fail in the same way. After a lost connection, they wait for the next one.
-                if let (Failure::Error { message, .. }, Some(held)) = (&failure, &mut self.turns.held) {
+                // Another turn might fail in the same way, since a write can crash its database.
+                let reason = match &failure {
+                    Failure::Error { message, .. } | Failure::Lost(message) => Some(message),
+                    Failure::Misplaced | Failure::Repeat => None,
+                };
+                if let Some((reason, held)) = reason.zip(self.turns.held.as_mut()) {
                     let refusal =
-                        |write: Write| Output::Answer(write.ticket, Answer::NotOrdered(message.clone()));
+                        |write: Write| Output::Answer(write.ticket, Answer::NotOrdered(reason.clone()));
                     outputs.extend(held.writes.drain(..).map(refusal));
                 }
                 self.abandon(Answer::NotOrdered("its database has failed".to_owned()), sequencer, outputs);

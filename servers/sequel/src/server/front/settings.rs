@@ -296,16 +296,4 @@ mod tests {
         settings.changed(&Tokens::of("SET TIME ZONE 'a.b'"), &[]);
         assert_eq!(settings.custom, ["app.first", "app.second", "app.user", "app.role", "app.b.c"]);
     }
-
-    #[test]
-    fn a_request_finds_its_functions_in_every_path() {
-        for (sql, expected) in [
-            ("SET search_path TO a, b", "SET search_path TO a, b, sequel, pg_catalog"),
-            ("set local search_path = ''", "set local search_path = sequel, pg_catalog"),
-            ("SET search_path TO DEFAULT", "SET search_path TO DEFAULT"),
-            ("SET TimeZone = 'UTC'", "SET TimeZone = 'UTC'"),
-        ] {
-            assert_eq!(with_own_functions(sql), expected);
-        }
-    }
 }

@@ -23,7 +23,8 @@ fn execute(position: u64, sql: &str) -> Step {
     Step::Execute { request: request(sql), moment: Moment { position, time, seed: position }, wanted: true }
 }
 
-const BEGIN: Step = Step::Begin { durable: false, restore: false, savepoints: true };
+const BEGIN: Step =
+    Step::Begin { durable: false, restore: false, evicts: None, executes: false, savepoints: true };
 
 fn finish(previous: u64, position: u64) -> [Step; 2] {
     let progress = Progress { position, time: 5, senders: BTreeMap::from([(u64::MAX, position)]) };
@@ -292,7 +293,15 @@ async fn a_file_that_is_gone_is_not_written() {
     let path = directory.path().join("a.db");
     let mut applier = open(&path).await;
     std::fs::rename(&path, directory.path().join("b.db")).expect("a file");
-    let outcome = applier.run(vec![Step::Begin { durable: true, restore: false, savepoints: true }]).await;
+    let outcome = applier
+        .run(vec![Step::Begin {
+            durable: true,
+            restore: false,
+            evicts: None,
+            executes: false,
+            savepoints: true,
+        }])
+        .await;
     assert!(matches!(outcome.failure, Some(Failure::Lost(_))), "{outcome:?}");
 }
 

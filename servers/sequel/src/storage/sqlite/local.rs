@@ -35,6 +35,8 @@ pub(super) struct Shared {
     pub(super) capture: Arc<Mutex<Capture>>,
     /// Without this, a commit of the writable connection becomes a rollback.
     pub(super) may_commit: Arc<AtomicBool>,
+    /// Whether one has passed its checks. Its error does not tell, since a virtual table overwrites that.
+    pub(super) has_reached_commit: Arc<AtomicBool>,
     /// When the `statement_timeout` of the running statement expires.
     deadline: Arc<Mutex<Option<Instant>>>,
     /// The remaining budget of a trial run, in thousands of instructions. Other statements are unlimited.
@@ -93,6 +95,7 @@ pub(super) fn open(path: &Path, process: i32, settings: Settings) -> rusqlite::R
         checks: Checks::new(&present),
         capture: Arc::default(),
         may_commit: Arc::default(),
+        has_reached_commit: Arc::default(),
         present,
         deadline: Arc::default(),
         guard: Guard::default(),
@@ -109,12 +112,15 @@ pub(super) fn open(path: &Path, process: i32, settings: Settings) -> rusqlite::R
 pub(super) fn open_writable(path: &Path, shared: &Shared) -> rusqlite::Result<Connection> {
     let mut connection = connect(path, OpenFlags::SQLITE_OPEN_READ_WRITE, shared)?;
     connection.execute_batch(CREATE_SCRATCH)?;
-    shared.capture.lock().install(&connection)?;
+    shared.capture.lock().install(&connection, &shared.checks.shadows)?;
     shared.checks.install(&mut connection)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     functions::replace(&connection, &shared.present, &shared.guard.reason())?;
-    let may_commit = Arc::clone(&shared.may_commit);
-    connection.commit_hook(Some(move || !may_commit.load(Ordering::Relaxed)))?;
+    let Shared { may_commit, has_reached_commit, .. } = shared.clone();
+    connection.commit_hook(Some(move || {
+        has_reached_commit.store(true, Ordering::Relaxed);
+        !may_commit.load(Ordering::Relaxed)
+    }))?;
     Ok(connection)
 }
 

@@ -7,7 +7,6 @@ use std::cell::{Cell, OnceCell};
 use std::sync::atomic::Ordering;
 
 use bytes::BufMut;
-use rusqlite::ffi::SQLITE_CONSTRAINT_COMMITHOOK;
 use rusqlite::{Connection, TransactionState};
 
 use super::checks::Usage;
@@ -104,17 +103,12 @@ impl Session<'_> {
         let changes = self.shared.unguarded(|| {
             let changes = capture.lock().collect(writer, &self.connections.reader, time, self.pragmas)?;
             // Only a commit checks the deferred constraints. The hook then turns it into a rollback.
+            self.shared.has_reached_commit.store(false, Ordering::Relaxed);
             match writer.execute_batch("COMMIT") {
-                Err(error)
-                    if error
-                        .sqlite_error()
-                        .is_none_or(|own| own.extended_code.get() != SQLITE_CONSTRAINT_COMMITHOOK) =>
-                {
-                    Err(Message {
-                        detail: Some("The transaction is rolled back.".to_owned()),
-                        ..error.into()
-                    })
-                }
+                Err(error) if !self.shared.has_reached_commit.load(Ordering::Relaxed) => Err(Message {
+                    detail: Some("The transaction is rolled back.".to_owned()),
+                    ..error.into()
+                }),
                 _ => Ok(changes),
             }
         })?;

@@ -22,6 +22,8 @@ pub(super) struct Layout {
     pub(super) is_guarded: Vec<bool>,
     /// For each unique index, the condition for the rows that `REPLACE` would delete for the row `NEW`.
     conflicts: Vec<String>,
+    /// Whether it holds the data of a virtual table.
+    pub(super) is_shadow: bool,
 }
 
 struct Column {
@@ -40,14 +42,16 @@ pub(super) fn quoted(name: &str) -> String {
 /// The tables that have rows, by their names. Those behind a virtual table are among them.
 pub(super) fn layouts(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Layout>> {
     let mut tables = connection.prepare(
-        "SELECT name, wr FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'shadow') \
+        "SELECT name, wr, type = 'shadow' FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'shadow') \
          AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND name NOT LIKE '\\_sequel\\_%' ESCAPE '\\'",
     )?;
-    let tables: Vec<(String, bool)> =
+    let tables: Vec<(String, bool, bool)> =
         tables.query_map([], |row| row.try_into())?.collect::<Result<_, _>>()?;
     tables
         .into_iter()
-        .map(|(name, has_no_rowid)| Ok((name.clone(), Layout::of(connection, &name, has_no_rowid)?)))
+        .map(|(name, has_no_rowid, is_shadow)| {
+            Ok((name.clone(), Layout { is_shadow, ..Layout::of(connection, &name, has_no_rowid)? }))
+        })
         .collect()
 }
 
@@ -72,7 +76,7 @@ impl Layout {
         let columns: Vec<String> =
             key.iter().cloned().chain(others.map(|column| column.name.clone())).collect();
         let is_guarded = vec![false; columns.len()];
-        let mut layout = Self { name: quoted(table), key, columns, is_guarded, conflicts: Vec::new() };
+        let mut layout = Self { name: quoted(table), key, columns, is_guarded, ..Self::default() };
         let mut indexes = connection.prepare(
             "SELECT i.name, s.sql FROM pragma_index_list(?, 'main') i LEFT JOIN main.sqlite_schema s ON s.name = i.name \
              AND s.type = 'index' WHERE i.\"unique\"",
@@ -143,6 +147,9 @@ impl Layout {
             ("AFTER UPDATE", touch("NEW") + ";"),
             ("BEFORE DELETE", touch("OLD") + ";"),
         ];
+        // Without any trigger, a `DELETE` of all rows bypasses the update hook.
+        let bodies =
+            if self.is_shadow { vec![("BEFORE DELETE", "SELECT 1;".to_owned())] } else { bodies.into() };
         bodies.into_iter().filter(|(_, body)| !body.is_empty()).map(move |(event, body)| {
             let trigger = format!("{OWN}{event} {table}");
             let definition = format!("TRIGGER {} {event} ON main.{name} BEGIN {body} END", quoted(&trigger));

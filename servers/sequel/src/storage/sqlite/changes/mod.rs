@@ -7,6 +7,7 @@
 mod cell;
 mod layout;
 mod rows;
+mod shadows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use cell::{Cell, arguments, cells};
 use layout::{Layout, TOUCH, layouts, quoted};
 pub(super) use rows::apply;
 use rows::{add_changes, push, put_row};
+pub(super) use shadows::Shadows;
 
 /// The keys of the rows that may have changed, by table.
 type Touched = BTreeMap<String, BTreeSet<Vec<Cell>>>;
@@ -38,6 +40,7 @@ type Touched = BTreeMap<String, BTreeSet<Vec<Cell>>>;
 #[derive(Debug, Default)]
 pub(super) struct Capture {
     touched: Arc<Mutex<Touched>>,
+    shadows: Shadows,
     layouts: BTreeMap<String, Layout>,
     /// The version of the schema for which the connection has its triggers, unless it has changed that itself.
     version: Option<i64>,
@@ -62,7 +65,8 @@ pub(super) fn schema_version(connection: &Connection) -> rusqlite::Result<i64> {
 
 impl Capture {
     /// Adds the function that the triggers call.
-    pub(super) fn install(&self, connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn install(&mut self, connection: &Connection, shadows: &Shadows) -> rusqlite::Result<()> {
+        self.shadows = shadows.clone();
         let touched = Arc::clone(&self.touched);
         connection.create_scalar_function(TOUCH, -1, VOLATILE, move |context| {
             if context.len() > 1 {
@@ -76,6 +80,7 @@ impl Capture {
     pub(super) fn begin(&mut self, connection: &Connection, for_older_servers: bool) -> rusqlite::Result<()> {
         (self.builder, self.sealed) = (ChangesBuilder::new(for_older_servers), Vec::new());
         self.touched.lock().clear();
+        self.shadows.watch(&self.layouts);
         let version = schema_version(connection)?;
         if self.version.take() != Some(version) {
             // A trigger whose table another connection has dropped cannot be dropped. This discards all of them.
@@ -89,6 +94,7 @@ impl Capture {
     /// Gives all tables their triggers.
     fn attach(&mut self, connection: &Connection) -> rusqlite::Result<()> {
         self.layouts = layouts(connection)?;
+        self.shadows.watch(&self.layouts);
         let mut wanted: BTreeMap<_, _> =
             self.layouts.iter().flat_map(|(table, own)| own.triggers(table)).collect();
         let mut existing =
@@ -124,8 +130,15 @@ impl Capture {
     fn take_rows(&mut self, connection: &Connection, committed: &Connection) -> Result<Touched, Message> {
         // A virtual table writes what it has buffered.
         connection.execute_batch("SAVEPOINT _sequel_flush; RELEASE _sequel_flush")?;
-        let touched = std::mem::take(&mut *self.touched.lock());
         let committed = self.sealed.is_empty().then_some(committed);
+        for Layout { name, .. } in
+            self.shadows.take(&mut self.touched.lock(), &self.layouts, connection, committed)?
+        {
+            let mut once = Vec::new();
+            put_row(&mut once, &[]);
+            push(&mut self.builder, format!("DELETE FROM main.{name}"), once);
+        }
+        let touched = std::mem::take(&mut *self.touched.lock());
         let mut tables = touched.iter().filter_map(|(table, keys)| Some((self.layouts.get(table)?, keys)));
         let added = tables.try_for_each(|(layout, keys)| {
             add_changes(&mut self.builder, layout, keys, connection, committed)
@@ -201,6 +214,7 @@ impl Capture {
         if let Some((_, touched)) = self.sealed.drain(mark.sealed..).next() {
             *self.touched.lock() = touched;
             self.layouts = layouts(connection)?;
+            self.shadows.watch(&self.layouts);
         }
         Ok(())
     }

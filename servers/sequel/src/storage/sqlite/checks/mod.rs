@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use rusqlite::hooks::{Action, AuthAction, AuthContext};
 use rusqlite::{Connection, ErrorCode};
 
+use super::changes::Shadows;
 use super::functions::RequestContext;
 use super::tags::Tag;
 use crate::sql::{COUNTERS, Dialect, Tokens};
@@ -87,16 +88,19 @@ struct State {
 pub(super) struct Checks {
     state: Arc<Mutex<State>>,
     present: RequestContext,
+    /// A connection has only one update hook, so this gets its calls too.
+    pub(super) shadows: Shadows,
 }
 
 impl Checks {
     pub(super) fn new(present: &RequestContext) -> Self {
-        Self { state: Arc::default(), present: present.clone() }
+        Self { state: Arc::default(), present: present.clone(), shadows: Shadows::default() }
     }
 
     pub(super) fn install(&self, connection: &mut Connection) -> rusqlite::Result<()> {
         let checks = self.clone();
         connection.update_hook(Some(move |action: Action, _: &str, table: &str, rowid: i64| {
+            checks.shadows.note(table, rowid);
             let may_be_random = action == Action::SQLITE_INSERT && RANDOM_ROWIDS.contains(&rowid);
             let mut state = checks.state.lock();
             state.exhausted.extend((rowid == i64::MAX).then(|| table.to_owned()));

@@ -80,8 +80,8 @@ impl<'c> Writer<'c> {
         (guard, present, checks): (Guard, RequestContext, Checks),
         committed: Option<&'c Connection>,
     ) -> rusqlite::Result<Self> {
-        let capture = committed.map(|committed| (Capture::default(), committed));
-        capture.iter().try_for_each(|(capture, _)| capture.install(connection))?;
+        let mut capture = committed.map(|committed| (Capture::default(), committed));
+        capture.iter_mut().try_for_each(|(capture, _)| capture.install(connection, &checks.shadows))?;
         Ok(Self {
             connection,
             guard,
