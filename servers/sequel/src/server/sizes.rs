@@ -63,7 +63,7 @@ mod tests {
     fn scripts_are_trimmed_by_their_size_and_count_once() {
         let mut sizes = RequestSizes::default();
         for position in [10, 20, 20, 30, 40] {
-            sizes.add_script(position, MAX_BYTES / 4);
+            sizes.add_script(position, MAX_SCRIPT_BYTES / 4);
         }
         assert_eq!(sizes.trim_before(41), 0);
         sizes.add_script(50, 1);

@@ -103,19 +103,6 @@ impl<'a> Tokens<'a> {
         matches!(self.kind(at), TokenKind::Ident | TokenKind::QuotedIdent { .. })
     }
 
-    /// Whether it is a value that is the same for all rows: a literal, a parameter or the time, which no
-    /// operator follows but a cast.
-    #[must_use]
-    pub fn is_constant(&self, at: usize) -> bool {
-        let function = self.last_part(at);
-        let is_now = self.is(function, "now") && self.text(function + 1) == "(";
-        let next = if is_now { function + 3 } else { at + 1 };
-        let is_value = is_now
-            || matches!(self.kind(at), TokenKind::Literal { .. } | TokenKind::PositionalParam { .. })
-            || self.is_one_of(at, &["current_date", "current_timestamp", "false", "null", "true"]);
-        is_value && (self.is_name(next) || matches!(self.text(next), "" | "," | ")" | ";" | ":"))
-    }
-
     /// The last part of the name that begins at this token, after `ONLY` and what qualifies it.
     #[must_use]
     pub fn last_part(&self, first: usize) -> usize {

@@ -23,13 +23,14 @@ pub(super) fn finish(previous: u64, position: u64) -> [Step; 2] {
     [Step::Finish { previous, progress, named: Vec::new() }, Step::Commit]
 }
 
-pub(super) const BEGIN: Step = Step::Begin { durable: false, restore: true, savepoints: true };
+pub(super) const BEGIN: Step =
+    Step::Begin { durable: false, restore: true, evicts: None, executes: false, savepoints: true };
 
 /// The texts of all values, and errors.
 pub(super) fn texts(outcome: &Outcome) -> String {
     let frames = outcome.results.iter().flat_map(|done| match done {
         Done::Executed(reply) => reply.frames.clone(),
-        Done::Recalled(_) => Vec::new(),
+        Done::Recalled(_) | Done::Collected(_) => Vec::new(),
     });
     frames.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).collect()
 }
@@ -120,7 +121,8 @@ async fn the_database_may_belong_to_an_ordinary_role() -> Result<()> {
     let url = server.url("shop");
     let owner = ["-c", "CREATE ROLE app LOGIN", "-c", "ALTER DATABASE shop OWNER TO app"];
     server.run("psql", &[&owner[..], &[url.as_str()]].concat())?;
-    let migrator = "ALTER ROLE app NOINHERIT; CREATE ROLE migrator ROLE app; GRANT CREATE ON SCHEMA public TO app, migrator";
+    let migrator = "GRANT SET ON PARAMETER session_replication_role TO app; \
+        ALTER ROLE app NOINHERIT; CREATE ROLE migrator ROLE app; GRANT CREATE ON SCHEMA public TO app, migrator";
     server.run("psql", &["-c", migrator, &url])?;
     let address = Address::parse(&url.replace("postgres@", "app@"))?;
     let mut applier = Applier::new(address, "sequeld test".to_owned());

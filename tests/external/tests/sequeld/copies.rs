@@ -41,10 +41,9 @@ fn a_database_that_a_write_crashes_alone_takes_a_copy_and_nothing_is_skipped() -
     directly(&servers, 1, "ALTER TABLE t ADD CHECK (pg_terminate_backend(pg_backend_pid()))")?;
     log.execute(&servers, 0, INSERT)?;
     until("the server is stuck", || Ok(status(&servers)?.contains("stuck at position")))?;
-    let shown = status(&servers)?;
-    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
-    let skip = ["skip", "--zookeeper", &servers.zookeeper, "--position", position.context("a position")?];
-    until("the write stays in the log", || Ok(text(&sequeld(&skip)?).contains("server0 has executed it")))?;
+    until("the write stays in the log", || {
+        Ok(super::replay::skip(&servers)?.contains("server0 has executed it"))
+    })?;
 
     lose_database(&mut servers, 1)?;
     until("ZooKeeper knows that it is gone", || Ok(status(&servers)?.contains("away")))?;

@@ -75,7 +75,7 @@ fn two_servers_that_differ_both_serve_and_report_it() -> Result<()> {
     directly(&servers, 1, "CLUSTER t USING t_pkey")?;
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));
-    log.execute(&servers, 0, "INSERT INTO numbered (n) SELECT n FROM t")?;
+    directly(&servers, 0, "INSERT INTO numbered VALUES (1, 1)")?;
     until("both name the table", || Ok(status(&servers)?.matches("public.numbered differs").count() == 2))?;
     ensure!(!sequeld(&["status", "--zookeeper", &servers.zookeeper])?.status.success());
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (2, 2));
@@ -97,29 +97,28 @@ fn no_server_waits_for_the_checksums_of_a_dead_process() -> Result<()> {
     })
 }
 
-/// Whether the cast fails depends on the plan, and the plan on statistics that only one server has.
 #[test]
-fn servers_on_which_an_acknowledged_write_fails_stop_until_it_succeeds() -> Result<()> {
-    let mut servers = Servers::start(3, Kind::Postgres)?;
-    let log = Log::open(&servers)?;
-    let tables = "CREATE TABLE field (id int PRIMARY KEY, kind text) WITH (autovacuum_enabled = off); \
-        CREATE TABLE t (id int PRIMARY KEY, field int, value text) WITH (autovacuum_enabled = off); \
-        CREATE INDEX ON t (field); INSERT INTO field VALUES (1, 'number'), (2, 'text'); \
-        INSERT INTO t SELECT g, 2, 'words' FROM generate_series(1, 5000) g ORDER BY g; INSERT INTO t VALUES (0, 1, '20')";
-    log.execute(&servers, 0, tables)?;
-    directly(&servers, 0, "ANALYZE")?;
-    let write =
-        "DELETE FROM t WHERE field IN (SELECT id FROM field WHERE kind = 'number') AND value::int > 10";
-    // If server 0 stalled, the others would record their outcome.
-    (1..3).try_for_each(|at| servers.stop(at))?;
-    log.execute(&servers, 0, write)?;
-    (1..3).try_for_each(|at| servers.spawn(at))?;
-    let named = "WHERE kind = …) has the outcome \"ERROR 22P02\" here, and \"DELETE 1\" is recorded";
-    until("both name the write", || Ok(status(&servers)?.matches(named).count() == 2))?;
-    assert_eq!(log.error(&servers, 2, "SELECT 1")?.code().code(), "57P03");
-    for at in 1..3 {
-        directly(&servers, at, "ANALYZE")?;
-        until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 5_000)))?;
-    }
+fn another_installation_is_named_and_another_kind_of_database_refused() -> Result<()> {
+    let mut servers = Servers::start(2, Kind::Postgres)?;
+    until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;
+    ensure!(!status(&servers)?.contains("the servers differ in"));
+    servers.kill(1)?;
+    let postgres = servers.servers[1].postgres.as_ref().expect("a PostgreSQL server");
+    let other = "CREATE DATABASE shop TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv'";
+    postgres
+        .run("psql", &["-d", &postgres.url("postgres"), "-c", "DROP DATABASE shop (FORCE)", "-c", other])?;
+    servers.restart(1)?;
+    until("the server logs the difference", || {
+        Ok(servers.log(1).contains("the servers differ in collation"))
+    })?;
+    until("the list of servers says so too", || {
+        Ok(status(&servers)?.contains("the servers differ in collation"))
+    })?;
+
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("shop.db").display().to_string();
+    let refused =
+        sequeld(&["--port", "0", "--name", "other", "--database", &file, "--zookeeper", &servers.zookeeper])?;
+    ensure!(text(&refused).contains("are for PostgreSQL, and this database is SQLite"), "{}", text(&refused));
     Ok(())
 }

@@ -5,9 +5,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::sequeld::{Kind, Servers};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::NoTls;
 
-use super::operator::{Log, directly, sequeld, text, until};
+use super::operator::{Log, directly, until};
 
 /// A file system of a few MiB. Dropping it unmounts it.
 struct SmallDisk(PathBuf);
@@ -80,12 +81,12 @@ fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
     let (directly, connection) =
         log.runtime.block_on(tokio_postgres::connect(&servers.database(1), NoTls))?;
     log.runtime.spawn(connection);
-    let slow = log.client(&servers, 0)?;
-    let writing =
-        log.runtime.spawn(async move { slow.batch_execute("INSERT INTO t SELECT 1 FROM pg_sleep(3)").await });
-    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    log.rows(&servers, 1)?;
+    log.runtime.block_on(directly.batch_execute("BEGIN; LOCK t"))?;
+    log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
+    let cancel = "SELECT pg_cancel_backend(pid) FROM pg_locks WHERE NOT granted";
     until("the write is cancelled", || Ok(log.runtime.block_on(directly.query(cancel, &[]))?.len() == 1))?;
-    log.runtime.block_on(writing)??;
+    log.runtime.block_on(directly.batch_execute("ROLLBACK"))?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     until("the server has said so", || Ok(servers.log(1).contains("57014")))?;
 
@@ -110,31 +111,29 @@ fn an_error_of_one_server_alone_skips_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_write_that_no_server_can_execute_is_removed() -> Result<()> {
+fn a_write_that_ends_its_backend_fails_and_stops_no_server() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
-    let keeper = servers.keeper.address();
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    let client = log.client(&servers, 0)?;
-    // This terminates the PostgreSQL backend that executes it.
     let poison =
-        "DO $$BEGIN INSERT INTO t VALUES (1); EXECUTE 'SELECT pg_terminate_backend(pg_backend_pid())'; END$$";
-    let poisoned = log.runtime.spawn(async move { client.batch_execute(poison).await });
-    let mut position = String::new();
-    until("both servers are stuck at one position", || {
-        let status = text(&sequeld(&["status", "--zookeeper", &keeper])?);
-        let stuck: Vec<&str> =
-            status.lines().filter_map(|line| line.trim().strip_prefix("stuck at position ")).collect();
-        position = stuck.first().and_then(|line| line.split(':').next()).unwrap_or_default().to_owned();
-        Ok(stuck.len() == 2 && stuck[0] == stuck[1])
-    })?;
-    let early = sequeld(&["skip", "--zookeeper", &keeper, "--position", "0"])?;
-    ensure!(text(&early).contains("has executed it"), "{}", text(&early));
-    let skipped = sequeld(&["skip", "--zookeeper", &keeper, "--position", &position])?;
-    ensure!(skipped.status.success(), "{}", text(&skipped));
-    let refused = log.runtime.block_on(poisoned)?.err().context("it was executed")?;
-    assert_eq!(refused.code().map(|code| code.code()), Some("57P03"), "{refused:?}");
+        "INSERT INTO t SELECT 1 WHERE pg_terminate_backend(pg_backend_pid()) AND pg_sleep(9) IS NULL";
+    assert_eq!(log.error(&servers, 0, poison)?.code().code(), "57P03");
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     Ok(())
+}
+
+#[test]
+fn writes_continue_while_the_definitions_cannot_be_read() -> Result<()> {
+    let servers = Servers::start(1, Kind::Postgres)?;
+    let log = Log::open(&servers)?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)")?;
+    let reader = "SELECT pid::text FROM pg_stat_activity WHERE application_name = 'sequeld definitions'";
+    let pid: String = log.runtime.block_on(log.client(&servers, 0)?.query_one(reader, &[]))?.get(0);
+    let pid = Pid::from_raw(pid.parse()?).expect("a process");
+    kill_process(pid, Signal::STOP)?;
+    let written = ["TRUNCATE t", "INSERT INTO t VALUES (2)"].map(|sql| log.execute(&servers, 0, sql));
+    kill_process(pid, Signal::CONT)?;
+    written.into_iter().collect::<Result<()>>()?;
+    until("the server logs the failure", || Ok(servers.log(0).contains("cannot read the definitions")))
 }

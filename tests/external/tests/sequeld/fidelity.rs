@@ -58,8 +58,6 @@ fn a_function_that_catches_all_errors_still_writes() -> Result<()> {
     }
     assert_eq!(value(&log, &client, &["PREPARE p AS SELECT earlier()", "EXECUTE p"])?, "1");
     assert_eq!(log.rows(&servers, 0)?, 7);
-    let found = text(&sequeld(&["check", "--database", &servers.database(0)])?);
-    ensure!(found.contains("earlier()") && !found.contains("later()"), "{found}");
     Ok(())
 }
 
@@ -137,67 +135,39 @@ fn settings_pass_between_a_session_and_its_writes() -> Result<()> {
 }
 
 #[test]
-fn writes_beyond_the_tables_of_the_application_are_refused_and_stop_no_server() -> Result<()> {
-    let servers = Servers::start(1, Kind::Postgres)?;
+fn unusual_statements_get_a_clear_answer_and_leave_equal_databases() -> Result<()> {
+    let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
-    let postgres = servers.servers[0].postgres.as_ref().context("PostgreSQL")?;
-    postgres.create_database("far")?;
-    postgres.run("psql", &["-d", &postgres.url("far"), "-c", "CREATE TABLE t (n int)"])?;
-    let port = postgres.port();
-    let definitions = format!(
-        "CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink; CREATE TABLE t (n int); CREATE SCHEMA far; \
-         CREATE SERVER far FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'far'); \
-         CREATE USER MAPPING FOR postgres SERVER far; IMPORT FOREIGN SCHEMA public FROM SERVER far INTO far; \
-         CREATE VIEW v AS TABLE far.t; CREATE PROCEDURE pay() LANGUAGE sql AS 'DELETE FROM far.t'"
-    );
-    log.execute(&servers, 0, &definitions)?;
-    let unreachable = format!(
-        "INSERT INTO t SELECT n FROM dblink('host=127.0.0.1 port={port} dbname=none', 'SELECT 1') r (n int)"
-    );
+    for sql in [
+        "CREATE TABLE t (id serial PRIMARY KEY, n int UNIQUE)",
+        "INSERT INTO t (n) VALUES (1), (1), (2) ON CONFLICT DO NOTHING",
+        "DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)",
+        "BEGIN; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; UPDATE t SET n = 7; COMMIT",
+        "SELECT * FROM t FOR UPDATE NOWAIT",
+        "VACUUM ANALYZE t",
+        "REINDEX TABLE t",
+        "DROP TABLE IF EXISTS senders",
+        "CREATE TABLE senders (n int); INSERT INTO senders VALUES (1)",
+        "DO $$BEGIN WHILE clock_timestamp() < now() + '0.1s' LOOP END LOOP; END$$",
+    ] {
+        log.execute(&servers, 0, sql)?;
+    }
     for (sql, code) in [
-        ("INSERT INTO far.t VALUES (1)", "0A000"),
-        ("INSERT INTO v VALUES (1)", "0A000"),
-        ("CALL pay()", "0A000"),
-        (
-            "CREATE FOREIGN TABLE u (n int) SERVER far OPTIONS (table_name 't'); INSERT INTO u VALUES (1)",
-            "0A000",
-        ),
-        ("DO $$BEGIN PERFORM dblink_exec('far', 'DELETE FROM t'); END$$", "0A000"),
-        (&unreachable, "08001"),
-        ("DROP TABLE IF EXISTS senders", "42501"),
-        ("ALTER TABLE applied ADD n int", "42501"),
-        ("DROP FUNCTION IF EXISTS finish", "42501"),
-        ("SET search_path = missing; CREATE TABLE lost (n int)", "3F000"),
+        ("INSERT INTO", "42601"),
+        ("DO $$BEGIN DELETE FROM t; COMMIT; END$$", "2D000"),
+        ("BEGIN; DELETE FROM t; PREPARE TRANSACTION 'a'", "0A000"),
+        ("CREATE DATABASE other", "0A000"),
+        ("CREATE TABLESPACE fast LOCATION '/fast'", "0A000"),
+        ("ALTER SYSTEM SET work_mem = '8MB'", "0A000"),
+        ("ALTER TABLE sequel.applied ADD n int", "42501"),
+        ("DELETE FROM sequel.applied", "42501"),
         ("DELETE FROM applied", "42P01"),
-        ("DO $$BEGIN WHILE clock_timestamp() < now() + '1s' LOOP END LOOP; END$$", "0A000"),
+        ("SET search_path = missing; CREATE TABLE lost (n int)", "3F000"),
     ] {
         assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
-    // Each of these is the only way to a foreign table in its turn.
-    log.execute(&servers, 0, "DROP VIEW v; DROP PROCEDURE pay")?;
-    for (definition, sql, removal) in [
-        ("CREATE VIEW v AS TABLE far.t", "INSERT INTO v VALUES (1)", "DROP VIEW v"),
-        (
-            "CREATE TABLE p (n int); ALTER TABLE far.t INHERIT p",
-            "DELETE FROM p",
-            "ALTER TABLE far.t NO INHERIT p",
-        ),
-        (
-            "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'DELETE FROM far.t RETURNING n'; CREATE VIEW v AS SELECT f()",
-            "INSERT INTO p TABLE v",
-            "DROP FUNCTION f CASCADE",
-        ),
-    ] {
-        log.execute(&servers, 0, definition)?;
-        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{definition}");
-        log.execute(&servers, 0, removal)?;
-    }
-    log.execute(&servers, 0, "CREATE TABLE senders (n int); INSERT INTO senders VALUES (1)")?;
-    log.execute(&servers, 0, "INSERT INTO t SELECT n FROM senders")?;
-    log.execute(&servers, 0, "DROP TABLE senders")?;
-    let counts = "SELECT (SELECT count(*) FROM t) || ' ' || count(*) FROM far.t";
-    assert_eq!(value(&log, &log.client(&servers, 0)?, &[counts])?, "1 0");
-    Ok(())
+    assert_eq!(value(&log, &log.client(&servers, 0)?, &["SELECT string_agg(t::text, '') FROM t"])?, "(3,7)");
+    expect_equal(&servers)
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn an_ordinary_role_takes_a_copy_beside_the_extensions_of_a_superuser() -> Resul
         0,
         "CREATE EXTENSION pg_buffercache; CREATE EXTENSION hstore; CREATE TABLE t AS SELECT 'a=>b'::hstore",
     )?;
-    directly(&servers, 0, "CREATE ROLE app LOGIN")?;
+    directly(&servers, 0, "CREATE ROLE app LOGIN; GRANT SET ON PARAMETER session_replication_role TO app")?;
     directly(&servers, 0, "CREATE DATABASE second OWNER app")?;
     let postgres = servers.servers[0].postgres.as_ref().context("a PostgreSQL server")?;
     postgres.run("psql", &["-d", &postgres.url("second"), "-c", "CREATE EXTENSION pg_buffercache"])?;

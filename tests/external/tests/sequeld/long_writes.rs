@@ -1,63 +1,46 @@
 //! Writes that take long, never end, or return too much.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use quorumkv_tests::sequeld::{Kind, Servers};
 
-use super::operator::{Log, sequeld, status, text, until};
+use super::operator::{Log, status, until};
 
-/// One server is killed during the write, and reaches it again on replay.
-fn endless_write_is_removed(kind: Kind, endless: &'static str) -> Result<()> {
-    let mut servers = Servers::start(2, kind)?;
+pub(super) const ENDLESS: &str =
+    "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) INSERT INTO t SELECT max(n) FROM r";
+
+fn endless_write_is_stopped(kind: Kind) -> Result<()> {
+    let servers = Servers::start(2, kind)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    for _ in 0..20 {
-        log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
-    }
+    let limited = format!("SET statement_timeout = 300; INSERT INTO t VALUES (1); {ENDLESS}");
+    assert_eq!(log.error(&servers, 0, &limited)?.code().code(), "57014");
     let client = log.client(&servers, 0)?;
-    let writing = log.runtime.spawn(async move { client.batch_execute(endless).await });
-    until("a server names the write", || Ok(status(&servers)?.contains("running for more than 10 s")))?;
-    servers.kill(1)?;
-    servers.spawn(1)?;
-    let reader = log.client(&servers, 0)?;
-    let rows: i64 = log.runtime.block_on(reader.query_one("SELECT count(*) FROM t", &[]))?.get(0);
-    assert_eq!(rows, 20, "reads continue");
+    let token = client.cancel_token();
+    let writing = log.runtime.spawn(async move { client.batch_execute(ENDLESS).await });
+    until("the status names the turn", || Ok(status(&servers)?.contains("the writes in autocommit")))?;
+    log.runtime.block_on(token.cancel_query(tokio_postgres::NoTls))?;
     let told = log.runtime.block_on(writing)?.err().context("it has ended")?;
-    assert_eq!(told.code().map(|code| code.code()), Some("08007"), "{told:?}");
-
-    until("both name it", || Ok(status(&servers)?.matches("running for more than").count() == 2))?;
-    let shown = status(&servers)?;
-    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
-    let skipped =
-        sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.context("a position")?])?;
-    ensure!(skipped.status.success() && text(&skipped).contains(endless), "{}", text(&skipped));
-    for at in 0..2 {
-        until("apply resumes", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 20)))?;
-    }
+    assert_eq!(told.code().map(|code| code.code()), Some("57014"), "{told:?}");
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
-    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (21, 21));
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     Ok(())
 }
 
 #[test]
-fn an_endless_write_is_removed_with_postgresql() -> Result<()> {
-    endless_write_is_removed(Kind::Postgres, "INSERT INTO t SELECT 0 FROM pg_sleep(600)")
+fn a_timeout_or_a_cancel_request_stops_a_write_with_postgresql() -> Result<()> {
+    endless_write_is_stopped(Kind::Postgres)
 }
 
 #[test]
-fn an_endless_write_is_removed_with_sqlite() -> Result<()> {
-    let endless =
-        "WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n FROM r) INSERT INTO t SELECT max(n) FROM r";
-    endless_write_is_removed(Kind::Sqlite, endless)
+fn a_timeout_or_a_cancel_request_stops_a_write_with_sqlite() -> Result<()> {
+    endless_write_is_stopped(Kind::Sqlite)
 }
 
 #[test]
-fn a_write_is_done_whatever_its_time_limit_and_the_size_of_its_result() -> Result<()> {
+fn a_write_is_done_whatever_the_size_of_its_result() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (id serial, n int)")?;
-    log.execute(&servers, 0, "SET statement_timeout = 1000; INSERT INTO t (n) SELECT 0 FROM pg_sleep(2)")?;
-    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
-
     let gigabyte =
         "INSERT INTO t (n) SELECT generate_series(1, 1000) RETURNING repeat(repeat('x', 1000), 1000)";
     let refused = log.error(&servers, 0, gigabyte)?;
@@ -65,7 +48,7 @@ fn a_write_is_done_whatever_its_time_limit_and_the_size_of_its_result() -> Resul
     assert!(refused.message().contains("was executed"), "{refused}");
     let wide = "INSERT INTO t (n) VALUES (0) RETURNING repeat(repeat('x', 1000), 70000)";
     assert_eq!(log.error(&servers, 0, wide)?.code().code(), "54000");
-    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_002, 1_002));
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1_001, 1_001));
     Ok(())
 }
 

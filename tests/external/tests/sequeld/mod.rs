@@ -1,13 +1,11 @@
 //! `sequeld` with real databases.
 
 mod applier;
-mod ballots;
 mod chaos;
 mod clients;
 mod clients_sqlx;
 mod clients_together;
 mod copies;
-mod determinism;
 mod differences;
 mod differential;
 mod edges;
@@ -15,10 +13,11 @@ mod exclusion;
 mod fidelity;
 mod log;
 mod long_writes;
+mod once;
 mod open;
 #[path = "../../../../servers/sequel/tests/sqlite/operator.rs"]
 mod operator;
+mod replay;
 mod security;
 mod spellings;
 mod transactions;
-mod warnings;

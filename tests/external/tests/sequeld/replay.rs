@@ -1,86 +1,149 @@
-//! Errors that one server's installation can cause as well as the write can.
+//! The batches of 0.3.0, which every server executes.
 
-use anyhow::{Result, ensure};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use quorumkv_sequel::core::request::{Batch, Request, Work};
+use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::sequeld::{Kind, Servers};
-use tokio::task::JoinHandle;
-use tokio_postgres::error::SqlState;
 
+use super::fidelity::expect_equal;
 use super::operator::{Log, directly, sequeld, status, text, until};
+
+/// Appends a batch with these requests, as a server of 0.3.0 does.
+fn order(log: &Log, requests: &[&[&str]]) -> Result<()> {
+    let request = |texts: &&[&str]| {
+        let statements = texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
+        Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })
+    };
+    let requests = requests.iter().map(request).collect();
+    let batch = Batch { sender: fastrand::u64(..), number: 1, time: 0, seed: 0, requests };
+    log.runtime.block_on(log.session.append("/sequel/requests/r-", batch.encode()))?;
+    Ok(())
+}
+
+fn start(count: usize, kind: Kind) -> Result<(Servers, Log)> {
+    let servers = Servers::start_with(count, kind, &["--compare-every", "0s"])?;
+    let log = Log::open(&servers)?;
+    log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
+    until("all serve", || Ok(status(&servers)?.matches("serves").count() == count))?;
+    (0..count).try_for_each(|at| log.rows(&servers, at).map(drop))?;
+    Ok((servers, log))
+}
+
+/// Runs `sequeld skip` for the position at which a server is stuck.
+pub(super) fn skip(servers: &Servers) -> Result<String> {
+    let shown = status(servers)?;
+    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
+    Ok(text(&sequeld(&[
+        "skip",
+        "--zookeeper",
+        &servers.zookeeper,
+        "--position",
+        position.context(shown.clone())?,
+    ])?))
+}
+
+/// A server that replays has many requests in one transaction, where the others had one for each.
+#[test]
+fn a_request_does_not_notice_those_that_share_its_transaction() -> Result<()> {
+    let (mut servers, log) = start(2, Kind::Postgres)?;
+    let definitions = "CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE u (m mood, at timestamptz, r float8); \
+        CREATE PROCEDURE more() LANGUAGE sql AS $$ALTER TYPE mood ADD VALUE 'sad'$$";
+    log.execute(&servers, 0, definitions)?;
+    servers.kill(1)?;
+    for sql in [
+        // While the database is busy with this, the server reads the rest.
+        "DO $$BEGIN PERFORM pg_sleep(0.5); END$$",
+        "/* a migration */ ALTER TYPE mood ADD VALUE 'glad'",
+        "INSERT INTO u VALUES ('glad', now(), random())",
+        "CALL more()",
+        "INSERT INTO u VALUES ('sad')",
+        "INSERT INTO t SELECT 1 FROM u",
+    ] {
+        order(&log, &[&[sql]])?;
+    }
+    order(&log, &[&["INSERT INTO t VALUES (2)"], &["INSERT INTO t VALUES (0)", "ROLLBACK"]])?;
+    assert_eq!(log.rows(&servers, 0)?, 3);
+    servers.restart(1)?;
+    assert_eq!(log.rows(&servers, 1)?, 3);
+    expect_equal(&servers)
+}
 
 #[test]
 fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> Result<()> {
-    let mut servers = Servers::start(3, Kind::Postgres)?;
-    let log = Log::open(&servers)?;
-    log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    until("all serve", || Ok(status(&servers)?.matches("serves").count() == 3))?;
-    // One server that has executed a write outweighs two that cannot.
+    let (mut servers, log) = start(3, Kind::Postgres)?;
     directly(&servers, 0, "CREATE ROLE clerk")?;
-    log.execute(&servers, 0, "GRANT SELECT ON t TO clerk; INSERT INTO t VALUES (1)")?;
+    // One server that has executed a write outweighs two that cannot.
+    (1..3).try_for_each(|at| servers.pause(at))?;
+    order(&log, &[&["GRANT SELECT ON t TO clerk", "INSERT INTO t VALUES (1)"]])?;
+    assert_eq!(log.rows(&servers, 0)?, 1);
+    (1..3).try_for_each(|at| servers.resume(at))?;
     let reason = "role \"clerk\" does not exist (42704); server0 has no such error";
     until("the others say what they lack", || Ok(status(&servers)?.matches(reason).count() == 2))?;
-    let shown = status(&servers)?;
-    let position = shown.split("stuck at position ").nth(1).and_then(|rest| rest.split(':').next());
-    let skipped =
-        sequeld(&["skip", "--zookeeper", &servers.zookeeper, "--position", position.unwrap_or_default()])?;
-    ensure!(text(&skipped).contains("server0 has executed it"), "{}", text(&skipped));
+    ensure!(skip(&servers)?.contains("server0 has executed it"));
     for at in 1..3 {
         directly(&servers, at, "CREATE ROLE clerk")?;
         until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 1)))?;
     }
-
-    let misspelt = "INSERT INTO t VALUES (2); GRANT SELECT ON t TO clark";
-    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
     servers.kill(2)?;
-    assert_eq!(log.error(&servers, 1, misspelt)?.code().code(), "42704");
+    order(&log, &[&["INSERT INTO t VALUES (2)", "GRANT SELECT ON t TO clark"]])?;
     log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
     servers.restart(2)?;
     assert_eq!((log.rows(&servers, 1)?, log.rows(&servers, 2)?), (2, 2));
     Ok(())
 }
 
-/// Sends server 0 a write that fails on the others, and that it does not finish while its table `gate` has a row.
-/// Returns once the others have committed a later write.
-fn overtake_sender(servers: &Servers, log: &Log) -> Result<JoinHandle<Result<(), Option<SqlState>>>> {
-    const WRITE: &str = "DO $$BEGIN WHILE EXISTS (TABLE gate) LOOP PERFORM pg_sleep(0.05); END LOOP; END$$; \
-        INSERT INTO t VALUES (1); GRANT SELECT ON t TO clerk";
-    log.execute(servers, 0, "CREATE TABLE t (n int); CREATE TABLE gate (n int)")?;
-    until("all serve", || Ok(status(servers)?.matches("serves").count() == 3))?;
-    directly(servers, 0, "INSERT INTO gate VALUES (1)")?;
-    let client = log.client(servers, 0)?;
-    let write = log
-        .runtime
-        .spawn(async move { client.batch_execute(WRITE).await.map_err(|error| error.code().cloned()) });
-    until("a server has voted", || {
-        let ballots = log.runtime.block_on(log.session.children("/sequel/failed"))?;
-        Ok(ballots.is_some_and(|ballots| !ballots.is_empty()))
-    })?;
-    log.execute(servers, 1, "INSERT INTO t VALUES (2)")?;
-    assert_eq!(log.rows(servers, 2)?, 1);
-    Ok(write)
+#[test]
+fn an_internal_error_is_not_a_result_while_most_servers_are_offline() -> Result<()> {
+    let (mut servers, log) = start(2, Kind::Postgres)?;
+    servers.kill(1)?;
+    order(&log, &[&["SELECT nextval(0)"], &["INSERT INTO t VALUES (1)"]])?;
+    until("the server waits for the other", || Ok(servers.log(0).contains("too few other servers")))?;
+    servers.restart(1)?;
+    until("it continues", || Ok(log.rows(&servers, 0).is_ok_and(|rows| rows == 1)))
 }
 
 #[test]
-fn a_misspelt_write_on_a_slow_server_does_not_stop_the_others() -> Result<()> {
-    let servers = Servers::start_with(3, Kind::Postgres, &["--compare-every", "0s"])?;
-    let log = Log::open(&servers)?;
-    // A copy registers its name like this. Until its server runs, it does not enlarge the majority.
-    ensure!(log.runtime.block_on(log.session.create("/sequel/servers/copy", b"{}"))?);
-    let write = overtake_sender(&servers, &log)?;
-    directly(&servers, 0, "DELETE FROM gate")?;
-    assert_eq!(log.runtime.block_on(write)?, Err(Some(SqlState::UNDEFINED_OBJECT)));
-    assert_eq!(log.rows(&servers, 0)?, 1);
+fn a_server_with_another_outcome_stops_until_it_has_the_recorded_one() -> Result<()> {
+    let (mut servers, log) = start(2, Kind::Postgres)?;
+    servers.stop(1)?;
+    directly(&servers, 1, "INSERT INTO t VALUES (1)")?;
+    order(&log, &[&["UPDATE t SET n = 2"]])?;
+    assert_eq!(log.rows(&servers, 0)?, 0);
+    servers.spawn(1)?;
+    let named = "has the outcome \"UPDATE 1\" here, and \"UPDATE 0\" is recorded";
+    until("it names the write", || Ok(status(&servers)?.contains(named)))?;
+    directly(&servers, 1, "DELETE FROM t")?;
+    until("it continues", || Ok(log.rows(&servers, 1).is_ok()))
+}
+
+/// One server is killed during the write, and reaches it again on replay.
+fn endless_write_is_removed(kind: Kind, endless: &str) -> Result<()> {
+    let (mut servers, log) = start(2, kind)?;
+    order(&log, &[&[endless]])?;
+    until("a server names the write", || Ok(status(&servers)?.contains("running for more than 10 s")))?;
+    servers.kill(1)?;
+    servers.spawn(1)?;
+    log.execute(&servers, 0, "SELECT count(*) FROM t").context("reads continue")?;
+    until("it is back", || Ok(servers.log(1).contains("running for more than")))?;
+    until("both name it", || Ok(status(&servers)?.matches("running for more than").count() == 2))?;
+    let skipped = skip(&servers)?;
+    ensure!(skipped.contains(endless), "{skipped}");
+    for at in 0..2 {
+        until("apply resumes", || Ok(log.rows(&servers, at).is_ok()))?;
+    }
+    log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     Ok(())
 }
 
 #[test]
-fn a_slow_server_does_not_acknowledge_a_write_that_has_failed_on_the_majority() -> Result<()> {
-    let servers = Servers::start_with(3, Kind::Postgres, &["--compare-every", "0s"])?;
-    let log = Log::open(&servers)?;
-    directly(&servers, 0, "CREATE ROLE clerk")?;
-    let write = overtake_sender(&servers, &log)?;
-    directly(&servers, 0, "DELETE FROM gate")?;
-    until("it names the recorded error", || Ok(status(&servers)?.contains("\"ERROR 42704\" is recorded")))?;
-    directly(&servers, 0, "DROP ROLE clerk")?;
-    assert_eq!(log.runtime.block_on(write)?, Err(Some(SqlState::UNDEFINED_OBJECT)));
-    until("it has caught up", || Ok(log.rows(&servers, 0).is_ok_and(|rows| rows == 1)))
+fn an_endless_write_is_removed_with_postgresql() -> Result<()> {
+    endless_write_is_removed(Kind::Postgres, "INSERT INTO t SELECT 0 FROM pg_sleep(600)")
+}
+
+#[test]
+fn an_endless_write_is_removed_with_sqlite() -> Result<()> {
+    endless_write_is_removed(Kind::Sqlite, super::long_writes::ENDLESS)
 }

@@ -1,4 +1,4 @@
-//! The checks of writes hold however a statement is spelt, and by whichever way it reaches its object.
+//! A write is executed once, however it is spelt, and by whichever way it reaches its object.
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::postgres::binaries_18;
@@ -33,8 +33,6 @@ fn escapes_and_nested_definitions_hide_nothing() -> Result<()> {
         log.execute(&servers, 0, sql)?;
     }
     assert_eq!(log.rows(&servers, 1)?, 7);
-    let refused = log.error(&servers, 0, r#"INSERT INTO t VALUES (U&"pg_backend_pi\0064"())"#)?;
-    assert_eq!(refused.code().code(), "0A000");
     let view = "CREATE VIEW v AS SELECT DISTINCT ON (1) current_time, (current_date), CAST(current_timestamp(0) AS text), \
         CASE WHEN false THEN NULL ELSE localtime END, localtimestamp::timestamp with time zone";
     let columns =
@@ -45,8 +43,8 @@ fn escapes_and_nested_definitions_hide_nothing() -> Result<()> {
 }
 
 #[test]
-fn indirect_writes_beyond_the_application_are_refused() -> Result<()> {
-    let servers = Servers::start_from(1, &binaries_18()?)?;
+fn indirect_writes_reach_another_database_once_and_never_the_schema_of_sequeld() -> Result<()> {
+    let servers = Servers::start_from(2, &binaries_18()?)?;
     let log = Log::open(&servers)?;
     let postgres = servers.servers[0].postgres.as_ref().context("PostgreSQL")?;
     postgres.create_database("far")?;
@@ -61,44 +59,30 @@ fn indirect_writes_beyond_the_application_are_refused() -> Result<()> {
          CREATE PROCEDURE run(text) LANGUAGE plpgsql AS $$BEGIN EXECUTE $1; END$$; \
          CREATE PROCEDURE empty_all() LANGUAGE plpgsql AS $$DECLARE r record; BEGIN \
            FOR r IN SELECT * FROM pg_tables WHERE schemaname !~ '^(pg_|information|public)' LOOP \
-           EXECUTE format('TRUNCATE %I.%I', r.schemaname, r.tablename); END LOOP; END$$; \
-         CREATE FUNCTION is_late() RETURNS bool LANGUAGE sql AS $$SELECT clock_timestamp() > now() + '1s'$$",
+           EXECUTE format('TRUNCATE %I.%I', r.schemaname, r.tablename); END LOOP; END$$",
         postgres.port()
     );
     log.execute(&servers, 0, &definitions)?;
+    for sql in [
+        "INSERT INTO ruled VALUES (1)",
+        "CALL run('INSERT INTO rem' || 'ote VALUES (1)')",
+        "INSERT INTO t SELECT * FROM dblink('far', 'INSERT INTO t VALUES (1) RETURNING n') r (n int)",
+        "UPDATE parent SET n = n + 1",
+    ] {
+        log.execute(&servers, 0, sql)?;
+    }
     for (sql, code) in [
-        // This comes first: after a write has failed, all have savepoints.
-        ("CREATE TYPE e AS ENUM (); ALTER TYPE e ADD VALUE 'a'; SELECT 'a'::e", "55P04"),
-        ("UPDATE parent SET n = 1", "0A000"),
-        ("INSERT INTO ruled VALUES (1)", "0A000"),
-        ("CALL run('INSERT INTO rem' || 'ote VALUES (1)')", "0A000"),
-        (
-            "INSERT INTO t SELECT * FROM dblink('far', 'INSERT INTO t VALUES (1) RETURNING n') r (n int)",
-            "0A000",
-        ),
-        ("DELETE FROM senders", "42501"),
-        ("DELETE FROM sequences", "42P01"),
-        ("CREATE TABLE u (); DELETE FROM applied", "42501"),
-        ("CALL run('DROP TABLE IF EXISTS sen' || 'ders')", "42501"),
+        ("CREATE TABLE u (); INSERT INTO ruled VALUES (1); SELECT 1 / 0", "22012"),
+        ("DO $$BEGIN CREATE TABLE u (); INSERT INTO ruled VALUES (1); END$$", "0A000"),
+        ("DELETE FROM senders", "42P01"),
         ("CALL empty_all()", "42501"),
-        ("DROP SCHEMA other, sequel CASCADE", "3F000"),
-        ("DO $$BEGIN WHILE NOT is_late() LOOP END LOOP; END$$", "0A000"),
-        (
-            "CREATE PROCEDURE w() LANGUAGE plpgsql AS $$BEGIN WHILE NOT is_late() LOOP END LOOP; END$$; CALL w()",
-            "0A000",
-        ),
-        (
-            "SELECT set_config('transaction_timeout', '1', true); INSERT INTO t SELECT 1 FROM pg_sleep(1)",
-            "0A000",
-        ),
-        ("ALTER FUNCTION is_late SET transaction_timeout = 1", "0A000"),
-        ("DO $$BEGIN PREPARE p AS SELECT 1; END$$", "0A000"),
+        ("DROP SCHEMA other, sequel CASCADE", "42501"),
     ] {
         assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
-    let messages = ["INSERT INTO t VALUES (1)", "DELETE FROM other.senders", "SELECT count(*) FROM remote"];
-    assert_eq!(value(&log, &log.client(&servers, 0)?, &messages)?, "0");
-    Ok(())
+    let messages = ["INSERT INTO t VALUES (1)", "DELETE FROM other.senders", "SELECT sum(n) FROM remote"];
+    assert_eq!(value(&log, &log.client(&servers, 1)?, &messages)?, "6");
+    expect_equal(&servers)
 }
 
 #[test]
@@ -144,6 +128,7 @@ fn an_ordinary_role_with_options_cannot_lock_its_server_out() -> Result<()> {
     let log = Log::open(&servers)?;
     servers.stop(0)?;
     let roles = "CREATE ROLE app LOGIN NOINHERIT; CREATE ROLE migrator ROLE app; DROP SCHEMA sequel CASCADE; \
+        GRANT SET ON PARAMETER session_replication_role TO app; \
         ALTER DATABASE shop OWNER TO app; GRANT ALL ON SCHEMA public TO app, migrator";
     directly(&servers, 0, roles)?;
     let postgres = servers.servers[0].postgres.as_ref().context("PostgreSQL")?;
@@ -190,8 +175,7 @@ fn writes_that_affect_the_executing_session_or_its_schema_stop_no_server() -> Re
         value(&log, &client, &["SET standard_conforming_strings = off", &sql])
     };
     assert_eq!(insert(r"'it''s \\'")?, r"it's \");
-    let refused = insert(r"'it\'s current_date, isn\'t it'").expect_err("it would be rewritten");
-    ensure!(format!("{refused:?}").contains("standard_conforming_strings is off"), "{refused:?}");
+    assert_eq!(insert(r"'it\'s current_date, isn\'t it'")?, "it's current_date, isn't it");
 
     log.execute(&servers, 0, "DROP SCHEMA public CASCADE")?;
     for sql in ["CREATE TABLE lost (n int)", "CREATE FUNCTION lost() RETURNS int RETURN 1"] {

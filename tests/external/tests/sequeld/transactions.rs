@@ -1,14 +1,11 @@
 //! Messages that end transactions: every acknowledged commit is present, and none of them stops a server.
 
 use std::process::Command;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use quorumkv_sequel::core::request::{Batch, Request, Work};
-use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
-use super::operator::{Log, sequeld, status, text, until};
+use super::operator::{Log, sequeld, text};
 
 /// Each is one message. Those that write end with the same rows as in PostgreSQL.
 const MESSAGES: &[&str] = &[
@@ -79,7 +76,6 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     let protect =
         "CREATE FUNCTION protect() RETURNS text RETURN set_config('transaction_read_only', 'on', true)";
     log.execute(&servers, 0, protect)?;
-    // The first failure gives the next transactions savepoints, so this comes before any.
     log.execute(&servers, 0, "INSERT INTO t VALUES (1); SELECT protect()")?;
     for (sql, code, words) in [
         ("INSERT INTO t VALUES ($1)", "08P01", "parameters"),
@@ -92,7 +88,6 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
         ("CREATE FUNCTION lost() RETURNS int LANGUAGE c AS 'lost'", "58P01", "lost"),
         ("CREATE TEXT SEARCH DICTIONARY d (TEMPLATE = ispell, DICTFILE = a, AFFFILE = a)", "F0000", "file"),
         ("DO $$BEGIN RAISE 'mine' USING ERRCODE = 'XXSEQ'; END$$", "XXSEQ", "mine"),
-        ("DO $$BEGIN DEALLOCATE ALL; END$$", "0A000", "DEALLOCATE"),
         ("INSERT INTO t VALUES (0); EXECUTE rollback", "26000", "PREPARE"),
         ("INSERT INTO t VALUES (0); SET exit_on_error = on; SELECT 1 / 0", "22012", "zero"),
         ("DROP TABLE \"sequel\".applied", "42501", "belongs to sequeld"),
@@ -114,18 +109,8 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     }
 
     let limited = "SELECT set_config('statement_timeout', '50', true); DELETE FROM t WHERE n = (SELECT 7 FROM pg_sleep(0.2))";
-    log.execute(&servers, 0, limited)?;
-
-    // The other requests of the transaction survive, whatever the log contains.
-    let request = |texts: &[&str]| {
-        let statements = texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
-        Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })
-    };
-    let requests =
-        vec![request(&["INSERT INTO t VALUES (2)"]), request(&["INSERT INTO t VALUES (0)", "ROLLBACK"])];
-    let batch = Batch { sender: 1, number: 1, time: 0, seed: 0, requests };
-    log.runtime.block_on(log.session.append("/sequel/requests/r-", batch.encode()))?;
-    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (2, 2));
+    assert_eq!(log.error(&servers, 0, limited)?.code().code(), "57014");
+    assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));
     Ok(())
@@ -152,7 +137,8 @@ fn no_write_reaches_one_database_only() -> Result<()> {
         log.execute(&servers, 0, "DELETE FROM t WHERE n = 0")?;
     }
     let store = "CREATE FUNCTION store() RETURNS oid LANGUAGE sql AS $$SELECT lo_from_bytea(0, 'a')$$";
-    assert_eq!(log.error(&servers, 0, store)?.code().code(), "0A000");
+    log.execute(&servers, 0, store)?;
+    assert_eq!(log.error(&servers, 0, "SELECT store()")?.code().code(), "0A000");
     // A write has its name from the same message, and the next one has none.
     let named = "SET sequel.request = 'once'; INSERT INTO t VALUES (2)";
     psql(&servers.url(0), &[named, named, "INSERT INTO t VALUES (3)"])?;
@@ -165,20 +151,5 @@ fn no_write_reaches_one_database_only() -> Result<()> {
     servers.kill(1)?;
     servers.restart(1)?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (3, 3));
-    Ok(())
-}
-
-#[test]
-fn an_internal_error_is_not_a_result_while_most_servers_are_offline() -> Result<()> {
-    let mut servers = Servers::start(2, Kind::Postgres)?;
-    let log = Log::open(&servers)?;
-    until("both are known", || Ok(status(&servers)?.matches("serves").count() == 2))?;
-    servers.kill(1)?;
-    let client = log.client(&servers, 0)?;
-    let writing = log.runtime.spawn(async move { client.batch_execute("SELECT nextval(0)").await });
-    until("the server waits for the other", || Ok(servers.log(0).contains("too few other servers")))?;
-    servers.restart(1)?;
-    let refused = log.runtime.block_on(writing)?.err().context("it was executed")?;
-    assert_eq!(refused.code().map(|code| code.code()), Some("XX000"), "{refused:?}");
     Ok(())
 }

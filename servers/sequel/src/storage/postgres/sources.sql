@@ -13,6 +13,8 @@ WITH own AS (
     UNION ALL SELECT polrelid, 'mention', concat_ws(' ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM pg_policy
     UNION ALL SELECT tgrelid, 'write', pg_get_triggerdef(oid) FROM pg_trigger
         WHERE NOT tgisinternal AND tgname NOT IN ('sequel_rows', 'sequel_truncate')
+    -- The commit of another database can fail, which has to concern only one client.
+    UNION ALL SELECT ftrelid, 'write', 'EXECUTE' FROM pg_foreign_table
     UNION ALL SELECT adrelid, 'write', pg_get_expr(adbin, adrelid) FROM pg_attrdef
     UNION ALL SELECT conrelid, 'write', pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'c' AND conrelid <> 0
     UNION ALL SELECT attrelid, 'write', atttypid::regtype::text FROM pg_attribute WHERE atttypid >= 16384

@@ -15,6 +15,8 @@ BEGIN
             RAISE duplicate_object USING MESSAGE = 'a write with this sequel.request was executed before';
         END IF;
     END IF;
+    -- A rollback may have undone definitions, which the counts still include.
+    PERFORM sequel.check_accounted(false) WHERE pg_catalog.current_setting('sequel.accounted', true) <> '';
     PERFORM sequel.account();
 END $$;
 

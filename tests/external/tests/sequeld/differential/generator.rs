@@ -1,4 +1,5 @@
-//! Generates definitions and writes for `schema.sql`. Many of them fail, and none depends on the order of rows.
+//! Generates definitions and writes for `schema.sql`. Many of them fail. Only the rows of `stamp` depend on chance,
+//! and on the order of other rows.
 //!
 //! In a template, `#k` is a key, `#n` a number, `#m` a label of the enum, `#t` a type, `#c` one of a few
 //! suffixes, and `#w` a word that may be too long. Within a template, each stands for one value.
@@ -38,6 +39,8 @@ const WRITES: &[&str] = &[
     "INSERT INTO event (note) VALUES (100 / (nextval('ticket') % 4))",
     "INSERT INTO extra#c (id) VALUES (#k) RETURNING *",
     "INSERT INTO stamp DEFAULT VALUES",
+    "INSERT INTO stamp (r) SELECT id FROM parent LIMIT 2",
+    "UPDATE stamp SET at = clock_timestamp() WHERE ctid IN (SELECT ctid FROM stamp ORDER BY random() LIMIT 3)",
     "SELECT setval('ticket', #k + 1)",
     "SELECT careful(#k)",
     "SELECT as_owner()",

@@ -6,14 +6,30 @@ use super::unit::Execution;
 use crate::core::turn::Context;
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
-use crate::sql::{Reach, begins_with, is_pure};
+use crate::sql::{Reach, Tokens, begins_with, is_pure};
 use crate::storage::postgres::{Definition, array, seed_text};
 use crate::wire::{Body, Message};
+
+/// What 0.3.0 replaces in a definition, so that the writes which it orders have one result.
+const VARYING: &[&str] = &[
+    "clock_timestamp",
+    "current_date",
+    "current_time",
+    "current_timestamp",
+    "gen_random_uuid",
+    "localtime",
+    "localtimestamp",
+    "now",
+    "statement_timestamp",
+    "timeofday",
+    "transaction_timestamp",
+];
 
 /// Such a statement in flight.
 #[derive(Debug)]
 pub(super) struct PendingDefinition {
     seed: u64,
+    is_dynamic: bool,
     /// The arguments of `sequel.after_definition()`.
     arguments: [String; 4],
 }
@@ -60,7 +76,7 @@ impl Session {
             (!statement.is_definition).to_string(),
             is_pure(&statement.executed_tokens()).to_string(),
         ];
-        Some(PendingDefinition { seed, arguments })
+        Some(PendingDefinition { seed, is_dynamic: reach.is_dynamic, arguments })
     }
 
     /// Keeps the statement if it has changed definitions, and returns whether it has.
@@ -73,17 +89,20 @@ impl Session {
         if exchange.value(Value::Redefined) != Some(b"t") {
             return Ok(false);
         }
-        if begins_with(&bound.statement.sql, &["copy"]) {
-            let error = Message::error("0A000", "the triggers of a COPY cannot change definitions");
-            return Err(error.hint("Change the definitions first, or use INSERT."));
-        }
+        check(
+            &bound.statement.tokens(),
+            self.open.turn.as_ref().is_some_and(|turn| turn.grant.for_older_servers),
+        )?;
         let settings =
             serde_json::from_slice(exchange.value(Value::Settings).unwrap_or_default()).map_err(|error| {
                 Message::error("XX000", format!("cannot read the settings of the session: {error}"))
             })?;
-        let tag = exchange.tag.as_ref().and_then(|tag| Body(tag.body()).text().ok()).unwrap_or_default();
+        let mut tag = exchange.tag.as_ref().and_then(|tag| Body(tag.body()).text().ok()).unwrap_or_default();
         let mut statement = bound.statement(&self.catalog.clone().unwrap_or_default())?;
         statement.results.clear();
+        if let Some(sql) = without_data(&statement.sql).filter(|_| !pending.is_dynamic) {
+            (statement.sql, tag) = (sql, "CREATE TABLE AS");
+        }
         let definition = Definition {
             statement,
             tag: tag.to_owned(),
@@ -93,4 +112,39 @@ impl Session {
         self.open.turn.iter_mut().for_each(|turn| turn.definitions.push(definition.clone()));
         Ok(true)
     }
+}
+
+/// Refuses a definition that the other servers could not repeat.
+fn check(tokens: &Tokens<'_>, for_older_servers: bool) -> Result<(), Message> {
+    let words =
+        || (0..tokens.len()).flat_map(|at| tokens.text(at).split(|c: char| !c.is_alphanumeric() && c != '_'));
+    let (message, hint) = if tokens.is(0, "copy") {
+        ("the triggers of a COPY cannot change definitions", "Change the definitions first, or use INSERT.")
+    } else if (1..tokens.len()).any(|at| tokens.is(at, "execute") && tokens.follows(at, &["as"])) {
+        ("the other servers lack the prepared statements of this session", "Write the query itself after AS.")
+    } else if for_older_servers
+        && words().any(|word| VARYING.iter().any(|own| word.eq_ignore_ascii_case(own)))
+    {
+        (
+            "a definition cannot use the clock or UUIDs while a server of 0.3.0 is registered",
+            "Send it to such a server, or finish the upgrade first.",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Message::error("0A000", message).hint(hint))
+}
+
+/// A `CREATE TABLE AS` that does not run its query. The rows follow it anyway.
+fn without_data(sql: &str) -> Option<String> {
+    let tokens = Tokens::of(sql);
+    let mut depth = 0_i32;
+    let has_query = (2..tokens.len()).any(|at| {
+        depth += i32::from(tokens.text(at) == "(") - i32::from(tokens.text(at) == ")");
+        depth == 0 && tokens.is(at, "as")
+    });
+    let last = (0..tokens.len()).rfind(|&at| tokens.text(at) != ";")?;
+    let has_clause = tokens.is(last, "data") && tokens.follows(last, &["no", "with"]);
+    (tokens.is(0, "create") && tokens.is(1, "table") && has_query && !has_clause)
+        .then(|| format!("{} WITH NO DATA", &sql[..tokens.range(last).end]))
 }

@@ -114,11 +114,14 @@ impl Session {
 
     /// Answers a commit that the database has passed.
     pub(in crate::server::front) fn on_committed(&mut self) {
-        self.resume_steps(|session, steps, stage| {
-            session.complete_block(steps, true);
-            if let Some(Stage::Replication(Some(error))) = stage {
+        self.resume_steps(|session, steps, stage| match stage {
+            // A foreign table may have refused its part, so the client must not see a success.
+            Some(Stage::Replication(Some(error))) => {
+                steps.units.clear();
+                session.leave_block(steps, true);
                 session.terminate_after(&error);
             }
+            _ => session.complete_block(steps, true),
         });
     }
 
@@ -126,7 +129,7 @@ impl Session {
     fn terminate_after(&mut self, error: &Frame) {
         let reason = error_field(error.body(), b'M').unwrap_or_default();
         let text = format!(
-            "terminating connection because its transaction is committed, but not in this session: {reason}"
+            "terminating connection because its transaction is committed, but not in this session or in foreign tables: {reason}"
         );
         Message { severity: "FATAL", ..Message::error("08006", text) }.put(&mut self.to_client);
         self.end();

@@ -89,22 +89,56 @@ CREATE OR REPLACE FUNCTION sequel.obstacles(relation regclass) RETURNS TABLE (su
     SELECT format('UPDATE pg_class SET relkind = ''r'', relhasrules = false, relchecks = 0 WHERE oid = %L::regclass', relation),
         format('UPDATE pg_class SET relkind = %L, relhasrules = %L, relchecks = %s WHERE oid = %L::regclass', relkind, relhasrules, relchecks, relation)
     FROM pg_class WHERE oid = relation AND has_table_privilege('pg_class', 'UPDATE') AND (relkind = 'm' OR EXISTS (
-        SELECT FROM pg_constraint WHERE conrelid = relation AND contype = 'c' AND (conbin ~ 'SQLVALUEFUNCTION' OR EXISTS (
+        SELECT FROM pg_constraint WHERE conrelid = relation AND contype = 'c' AND (NOT convalidated OR conbin ~ 'SQLVALUEFUNCTION' OR EXISTS (
             SELECT FROM regexp_matches(conbin, 'funcid (\d+)', 'g') call JOIN pg_proc p ON p.oid = call[1]::oid WHERE p.provolatile <> 'i'))))
+    UNION ALL
+    -- The owner of a table that is only appended to may have given up privileges.
+    SELECT format('GRANT %s ON %s TO %s', privilege, relation, relowner::regrole), format('REVOKE %s ON %s FROM %s', privilege, relation, relowner::regrole)
+    FROM pg_class, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege WHERE oid = relation AND NOT has_table_privilege(
+        CASE sequel.role_of(relowner) WHEN 'none' THEN session_user ELSE pg_get_userbyid(relowner) END, oid, privilege)
+$$;
+
+-- The further obstacles when they write all rows of a table again, some of which may be older than a constraint.
+CREATE OR REPLACE FUNCTION sequel.unvalidated(relation regclass) RETURNS TABLE (suspend text, resume text) LANGUAGE sql STABLE AS $$
+    SELECT format('ALTER TABLE %s DROP CONSTRAINT %I', relation, conname),
+        format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
+            relation, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint'))
+    FROM pg_constraint WHERE conrelid = relation AND contype = 'c' AND NOT convalidated AND NOT has_table_privilege('pg_class', 'UPDATE')
+        AND NOT EXISTS (SELECT FROM pg_inherits WHERE relation IN (inhrelid, inhparent))
+$$;
+
+-- The search path for the functions that an index, a constraint or a generated column of a table calls; null if there are none. The path would
+-- change the text of a column such as regclass.
+CREATE OR REPLACE FUNCTION sequel.path_of(relation regclass) RETURNS text LANGUAGE sql STABLE AS $$
+    WITH called AS (
+        SELECT p.pronamespace FROM pg_depend d JOIN pg_proc p ON d.refclassid = 'pg_proc'::regclass AND p.oid = d.refobjid
+            JOIN pg_language l ON l.oid = p.prolang AND l.lanname NOT IN ('c', 'internal')
+        WHERE (d.classid, d.objid) IN (
+            SELECT 'pg_class'::regclass::oid, indexrelid FROM pg_index WHERE indrelid = relation
+            UNION ALL SELECT 'pg_class'::regclass, relid FROM pg_partition_ancestors(relation)
+            UNION ALL SELECT 'pg_constraint'::regclass, oid FROM pg_constraint WHERE conrelid = relation
+                OR contypid <> 0 AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND atttypid >= 16384)
+            UNION ALL SELECT 'pg_attrdef'::regclass, e.oid FROM pg_attrdef e JOIN pg_attribute a ON (a.attrelid, a.attnum) = (e.adrelid, e.adnum)
+                WHERE e.adrelid = relation AND a.attgenerated <> '')
+    )
+    SELECT array_to_string(ARRAY['pg_catalog'] || ARRAY(SELECT quote_ident(nspname) FROM pg_namespace n
+        WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'sequel')
+        ORDER BY oid <> (SELECT relnamespace FROM pg_class WHERE oid = relation), oid NOT IN (TABLE called), nspname <> 'public',
+            oid NOT IN (SELECT extnamespace FROM pg_extension), oid LIMIT 100), ', ')
+    WHERE EXISTS (TABLE called) AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND format_type(atttypid, NULL) ~ '^reg(class|type|proc|oper|config|dict|coll)')
 $$;
 
 -- A table as `Layout` of changes/table.rs. A column is guarded if an UPDATE of it could fail although the result is valid.
 CREATE OR REPLACE FUNCTION sequel.layout(of regclass) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     known text := (SELECT layout FROM sequel.layouts WHERE relation = of);
-    lacking text;
 BEGIN
     IF known IS NOT NULL THEN RETURN known; END IF;
     WITH columns AS (
         SELECT a.*, row_number() OVER (ORDER BY attnum) - 1 AS place FROM pg_attribute a WHERE attrelid = of AND attnum > 0 AND NOT attisdropped
     )
     SELECT json_build_object('table', format('%I.%I', CASE c.relpersistence WHEN 't' THEN 'pg_temp' ELSE n.nspname END, c.relname),
-            'role', sequel.role_of(c.relowner), 'is_unique', coalesce(k.is_unique, false),
+            'role', sequel.role_of(c.relowner), 'path', sequel.path_of(of), 'is_unique', coalesce(k.is_unique, false),
             'key', ARRAY(SELECT json_build_array(place, operator) FROM unnest(k.attnums, k.operators) WITH ORDINALITY u (attnum, operator, n)
                 JOIN columns USING (attnum) ORDER BY u.n),
             'columns', ARRAY(SELECT json_build_object('name', quote_ident(attname), 'type', format_type(atttypid, atttypmod),
@@ -114,15 +148,9 @@ BEGIN
                             OR (i.indpred IS NOT NULL OR i.indexprs IS NOT NULL) AND EXISTS (SELECT FROM pg_depend
                                 WHERE classid = 'pg_class'::regclass AND objid = i.indexrelid AND refobjid = of AND refobjsubid = attnum))))
                 FROM columns ORDER BY place),
-            'obstacles', ARRAY(SELECT json_build_array(suspend, resume) FROM sequel.obstacles(of))),
-        (SELECT string_agg(privilege, ', ') FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
-            WHERE NOT has_table_privilege(CASE sequel.role_of(c.relowner) WHEN 'none' THEN session_user ELSE pg_get_userbyid(c.relowner) END,
-                c.oid, privilege))
-    INTO known, lacking FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN sequel.key_of(of) k ON true WHERE c.oid = of;
-    IF lacking IS NOT NULL THEN
-        RAISE insufficient_privilege USING MESSAGE = format('the other servers could not change the rows of %s', of),
-            HINT = format('The role of sequeld, or an owner that it is a member of, needs %s on it.', lacking);
-    END IF;
+            'obstacles', ARRAY(SELECT json_build_array(suspend, resume) FROM sequel.obstacles(of)),
+            'unvalidated', ARRAY(SELECT json_build_array(suspend, resume) FROM sequel.unvalidated(of)))
+    INTO known FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN sequel.key_of(of) k ON true WHERE c.oid = of;
     INSERT INTO sequel.layouts VALUES (of, known);
     RETURN known;
 END $$;

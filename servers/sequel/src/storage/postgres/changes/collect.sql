@@ -35,7 +35,9 @@ DECLARE
     known bigint[] := nullif(pg_catalog.current_setting('sequel.accounted', true), '');
     counted bigint[] := sequel.catalog_writes();
 BEGIN
-    IF counted[3] <> known[3] THEN
+    IF pg_catalog.current_setting('sequel.captures', true) = 'off' THEN
+        RAISE insufficient_privilege USING MESSAGE = 'the setting sequel.captures belongs to sequeld';
+    ELSIF counted[3] <> known[3] THEN
         RAISE feature_not_supported USING MESSAGE = 'large objects are not replicated', HINT = 'Keep the data in a column of the type bytea.';
     ELSIF with_definitions AND counted <> known THEN
         RAISE feature_not_supported USING MESSAGE = 'a function has changed definitions where sequeld cannot repeat that on the other servers',

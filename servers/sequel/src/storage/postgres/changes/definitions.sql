@@ -25,7 +25,8 @@ BEGIN
         EXECUTE format($sql$SELECT jsonb_agg(jsonb_build_object('catalog', %1$L, 'label', (%3$s)::text,
                 'is_temporary', %2$I = ANY ($1), 'is_own', %2$I = ANY ($2), 'entry', to_jsonb(c) - $3))
             FROM %1$I c WHERE (age(c.xmin) BETWEEN -10000000 AND 0 OR age(c.xmax) BETWEEN -10000000 AND 0) %4$s$sql$,
-            catalog.name, catalog.owner, catalog.label, CASE catalog.name WHEN 'pg_depend' THEN $x$AND deptype IN ('e', 'x')$x$ END)
+            catalog.name, catalog.owner, catalog.label, CASE catalog.name WHEN 'pg_depend' THEN
+                $x$AND (deptype IN ('e', 'x') OR deptype = 'a' AND classid = 'pg_class'::regclass AND refobjsubid > 0)$x$ END)
             INTO found USING temporary, own,
                 '{relpages, reltuples, relallvisible, relallfrozen, relfrozenxid, relminmxid, relhasindex, relhastriggers, indcheckxmin}'::text[];
         definitions := definitions || coalesce(found, '[]');
@@ -147,9 +148,7 @@ BEGIN
         IF own.relpersistence = 'u' THEN
             RAISE feature_not_supported USING MESSAGE = 'an unlogged table is emptied by a crash, on one server only', HINT = 'Omit UNLOGGED.';
         ELSIF own.relkind = 'm' AND NOT has_table_privilege('pg_class', 'UPDATE') THEN
-            PERFORM sequel.note_rows();
-            PERFORM sequel.note('o', sequel.role_of(own.relowner), 0);
-            PERFORM sequel.note('s', format('REFRESH MATERIALIZED VIEW %s', own.name), 0) WHERE NOT is_redefined;
+            CONTINUE;
         ELSIF is_redefined AND is_pure AND own.is_old AND pg_relation_size(own.oid) > $MAX_CHANGES / 4 AND NOT EXISTS (
                 SELECT FROM sequel.rows_of(changed) WHERE catalog = 'pg_attribute' AND (entry ->> 'attrelid')::oid = own.oid
                     AND entry ->> 'attgenerated' = '' GROUP BY entry -> 'attnum' HAVING sum(n) > 0) THEN
@@ -177,9 +176,12 @@ BEGIN
     END LOOP;
 END $$;
 
--- Whether definitions have changed that are not temporary. A new file is no new definition.
-CREATE OR REPLACE FUNCTION sequel.is_redefined(changed jsonb) RETURNS boolean LANGUAGE sql $PINNED AS $$
-    SELECT (changed -> 'catalogs' -> 1)::bigint <> (sequel.catalog_writes())[2] OR EXISTS (
+-- Whether definitions have changed that are not temporary. A new file is no new definition, unless it is that of a materialized view
+-- to which the other servers cannot write.
+CREATE OR REPLACE FUNCTION sequel.is_redefined(changed jsonb, is_alter boolean) RETURNS boolean LANGUAGE sql $PINNED AS $$
+    SELECT (changed -> 'catalogs' -> 1)::bigint <> (sequel.catalog_writes())[2] OR is_alter AND pg_my_temp_schema() = 0
+        OR NOT has_table_privilege(session_user, 'pg_class', 'UPDATE') AND EXISTS (SELECT FROM pg_locks JOIN pg_class c ON c.oid = relation
+            WHERE pid = pg_backend_pid() AND c.relkind = 'm' AND mode IN ('ExclusiveLock', 'AccessExclusiveLock')) OR EXISTS (
         SELECT FROM sequel.rows_of(changed) WHERE NOT is_temporary AND NOT is_capture
             AND coalesce(entry ->> 'relkind', '') <> 't' AND (catalog = 'pg_class' OR coalesce(entry ->> 'attrelid', entry ->> 'indrelid') IS NULL
                 OR coalesce(entry ->> 'attrelid', entry ->> 'indrelid')::oid IN (SELECT oid FROM pg_class WHERE relnamespace <> 'pg_toast'::regnamespace))
@@ -202,6 +204,11 @@ BEGIN
             AND label ~ concat_ws('|', current_date - 2, current_date - 1, current_date, current_date + 1, current_date + 2, '^time \d\d:')) THEN
         RAISE feature_not_supported USING MESSAGE = 'a literal such as ''now'' would put the time of each server into the definition',
             HINT = 'Write now() or CURRENT_DATE, or the time itself.';
+    ELSIF statement ~* '\m(now\s*\(|clock_timestamp|current_timestamp|localtimestamp)' AND labels::text ~ 'bound [^"]*:\d\d\.\d' THEN
+        RAISE feature_not_supported USING MESSAGE = 'the bound of a partition would be the time of each server', HINT = 'Write the time itself.';
+    ELSIF EXISTS (SELECT FROM sequel.rows_of(changed) JOIN pg_partitioned_table p ON p.partrelid = (entry ->> 'partrelid')::oid
+            JOIN pg_opclass c ON c.oid = ANY (p.partclass) WHERE p.partstrat = 'h' AND c.opcintype = 'anyenum'::regtype) THEN
+        RAISE feature_not_supported USING MESSAGE = 'the hash of an enum is another one on each server', HINT = 'Partition by LIST.';
     ELSIF is_redefined AND is_nested AND (statement ~* '\mdblink_exec\M' OR EXISTS (SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
             WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')) THEN
         RAISE feature_not_supported USING HINT = 'Use a transaction for each.',
@@ -252,7 +259,7 @@ END $$;
 CREATE OR REPLACE FUNCTION sequel.after_definition(index int, statement text, is_nested boolean, is_pure boolean) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     changed jsonb := sequel.changed_definitions();
-    is_redefined boolean := changed IS NOT NULL AND sequel.is_redefined(changed);
+    is_redefined boolean := changed IS NOT NULL AND sequel.is_redefined(changed, statement ~* '^\s*alter\M');
 BEGIN
     PERFORM sequel.check_accounted(false);
     IF is_redefined AND sequel.has_changed_rows() THEN

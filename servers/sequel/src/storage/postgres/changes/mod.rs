@@ -11,7 +11,7 @@ use crate::core::{DEDUPLICATION_WINDOW, Named};
 use crate::sql::Statement;
 use crate::storage::remember;
 use crate::wire::{Body, Message};
-use table::{Row, Table};
+use table::{Actor, Row, Table};
 
 /// The query whose rows, in binary form, are the pieces.
 pub(crate) const COLLECT: &str = "SELECT * FROM sequel.collect()";
@@ -71,8 +71,8 @@ pub(crate) struct Collector {
     builder: ChangesBuilder,
     definitions: Vec<Definition>,
     table: Option<Table>,
-    /// The role of the last statement.
-    role: String,
+    /// That of the last statement.
+    actor: Actor,
     error: Option<Message>,
     /// Whether the session has temporary objects.
     pub(crate) has_temporaries: bool,
@@ -81,6 +81,10 @@ pub(crate) struct Collector {
 fn statement(sql: &str, values: impl IntoIterator<Item = String>) -> Statement {
     let values = values.into_iter().map(|value| Some(value.into_bytes())).collect();
     Statement { sql: sql.to_owned(), values, ..Statement::default() }
+}
+
+fn actor(role: &str) -> Actor {
+    Actor { role: role.to_owned(), path: None }
 }
 
 fn row_settings() -> Vec<(String, String)> {
@@ -109,8 +113,12 @@ pub(crate) fn keep(Named { name, position, reply }: &Named) -> Statement {
 impl Collector {
     /// `definitions` are the statements to which pieces refer by their index.
     pub(crate) fn new(for_older_servers: bool, definitions: Vec<Definition>) -> Self {
-        let (builder, role) = (ChangesBuilder::new(for_older_servers), "none".to_owned());
-        Self { builder, definitions, role, ..Self::default() }
+        Self {
+            builder: ChangesBuilder::new(for_older_servers),
+            definitions,
+            actor: actor("none"),
+            ..Self::default()
+        }
     }
 
     /// Handles the body of a `DataRow`.
@@ -135,11 +143,11 @@ impl Collector {
                 self.end_table();
                 match kind {
                     b"t" => self.table = Some(Table::new(text, self.builder.for_older_servers)?),
-                    b"o" => self.become_role(text),
+                    b"o" => self.act_as(&actor(text)),
                     b"s" => self.execute(text),
                     b"q" if text.is_empty() => {}
                     b"q" => {
-                        self.become_role("none");
+                        self.act_as(&actor("none"));
                         self.builder.push(
                             statement("SELECT sequel.set_sequences($1)", [text.to_owned()]),
                             "SELECT 1",
@@ -159,24 +167,25 @@ impl Collector {
         self.builder.push(statement, tag);
     }
 
-    /// Gives the next statement this role, and the settings for rows.
-    fn become_role(&mut self, role: &str) {
-        if self.role != role {
-            self.enter(role);
+    /// Gives the next statement this actor, and the settings for rows.
+    fn act_as(&mut self, actor: &Actor) {
+        if self.actor != *actor {
+            self.enter(actor.clone());
         }
     }
 
-    fn enter(&mut self, role: &str) {
+    fn enter(&mut self, actor: Actor) {
         let mut settings = row_settings();
-        settings.push(("role".to_owned(), role.to_owned()));
+        settings.extend(actor.path.clone().map(|path| ("search_path".to_owned(), path)));
+        settings.push(("role".to_owned(), actor.role.clone()));
         self.builder.enter(Context { seed: 0, settings: Some(settings) });
-        role.clone_into(&mut self.role);
+        self.actor = actor;
     }
 
     fn end_table(&mut self) {
-        let Some((role, statements)) = self.table.take().map(Table::finish) else { return };
+        let Some((actor, statements)) = self.table.take().map(Table::finish) else { return };
         for (statement, tag) in statements {
-            self.become_role(&role);
+            self.act_as(&actor);
             self.builder.push(statement, tag);
         }
     }
@@ -186,7 +195,7 @@ impl Collector {
         // 0.3.0 has neither the triggers nor the functions for the check.
         let is_checked = !self.builder.for_older_servers;
         if is_checked {
-            self.become_role("none");
+            self.act_as(&actor("none"));
             self.builder.push(statement("SELECT sequel.remember_definitions()", []), "SELECT 1");
             context.settings.get_or_insert_default().push((CAPTURES.to_owned(), "on".to_owned()));
         }
@@ -196,7 +205,7 @@ impl Collector {
         if effects.has_rows {
             self.execute("SET CONSTRAINTS ALL IMMEDIATE; SELECT sequel.defer()");
         }
-        self.enter("none");
+        self.enter(actor("none"));
         if is_checked {
             let check =
                 statement("SELECT sequel.expect_definitions($1, $2)", [effects.labels, effects.touched]);
@@ -214,12 +223,12 @@ impl Collector {
         self.error.take().map_or(Ok(()), Err)?;
         self.end_table();
         for named in named {
-            self.become_role("none");
+            self.act_as(&actor("none"));
             self.builder.push(keep(named), "SELECT 1");
         }
         if !notifications.is_empty() {
             // With a context they get a transaction of their own, in which none is merged with a later one.
-            self.enter("none");
+            self.enter(actor("none"));
             let channels = array(notifications.iter().map(|(channel, _)| channel.as_str()));
             let payloads = array(notifications.iter().map(|(_, payload)| payload.as_str()));
             let sql = "SELECT count(pg_notify(channel, payload)) FROM unnest($1::text[], $2::text[]) own (channel, payload)";

@@ -24,13 +24,23 @@ const NO_ROWS: &str = "SELECT 0";
 #[derive(Deserialize, Debug)]
 struct Layout {
     table: String,
-    role: String,
+    #[serde(flatten)]
+    actor: Actor,
     columns: Vec<Column>,
     /// The indexes of the columns by which a row is found, with their equality operators.
     key: Vec<(usize, String)>,
     is_unique: bool,
     /// Commands that precede and follow the changes.
     obstacles: Vec<(String, String)>,
+    /// Further ones, if all rows are written.
+    unvalidated: Vec<(String, String)>,
+}
+
+/// The role that executes statements, and its search path if they call functions of the application.
+#[derive(Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Actor {
+    pub(super) role: String,
+    pub(super) path: Option<String>,
 }
 
 #[derive(Deserialize, Debug)]
@@ -131,6 +141,7 @@ impl Table {
 
     /// Removes all rows first.
     pub(super) fn empty(&mut self, truncates: bool) {
+        self.layout.obstacles.append(&mut self.layout.unvalidated);
         let table = &self.layout.table;
         self.ended.push(if truncates {
             (None, statement(&format!("TRUNCATE ONLY {table}"), []), "TRUNCATE TABLE")
@@ -145,6 +156,7 @@ impl Table {
 
     /// Executes these commands first.
     pub(super) fn execute(&mut self, commands: &str) {
+        self.layout.obstacles.append(&mut self.layout.unvalidated);
         let (statement, tag) = block(commands, self.for_older_servers);
         self.ended.push((None, statement, tag));
     }
@@ -168,8 +180,8 @@ impl Table {
         }
     }
 
-    /// The role that executes the statements, and those with their tags.
-    pub(super) fn finish(mut self) -> (String, Vec<(Statement, &'static str)>) {
+    /// Who executes the statements, and those with their tags.
+    pub(super) fn finish(mut self) -> (Actor, Vec<(Statement, &'static str)>) {
         self.removed.take().iter().for_each(|old| self.delete(old));
         std::mem::take(&mut self.open).into_iter().for_each(|(shape, arrays)| self.end(shape, arrays));
         self.ended.sort_by(|(a, ..), (b, ..)| a.cmp(b));
@@ -181,7 +193,7 @@ impl Table {
                 statements.push(block(resume, self.for_older_servers));
             }
         }
-        (self.layout.role, statements)
+        (self.layout.actor, statements)
     }
 
     /// The columns that a statement may assign.
@@ -244,7 +256,11 @@ impl Table {
     fn sql(&self, shape: &Shape, inputs: usize) -> String {
         let Layout { table, columns, key, .. } = &self.layout;
         let list = |items: &mut dyn Iterator<Item = String>| items.collect::<Vec<_>>().join(", ");
-        let value = |input: usize, column: usize| format!("w.v{input}::{}", columns[column].kind);
+        let value = |input: usize, column: usize| match columns[column].kind.as_str() {
+            // Its output drops a first newline.
+            "xml" => format!("regexp_replace(w.v{input}, '^' || chr(10), repeat(chr(10), 2))::xml"),
+            kind => format!("w.v{input}::{kind}"),
+        };
         let field = |column: &Column| {
             if column.is_virtual { "NULL::int".to_owned() } else { format!("t.{}", column.name) }
         };

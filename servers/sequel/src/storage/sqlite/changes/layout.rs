@@ -24,6 +24,10 @@ pub(super) struct Layout {
     conflicts: Vec<String>,
     /// Whether it holds the data of a virtual table.
     pub(super) is_shadow: bool,
+    /// Whether a unique index has an expression, for which a conflict may go unnoticed.
+    pub(super) has_expression: bool,
+    /// The collations of the primary key, if that is the key.
+    pub(super) collations: Vec<String>,
 }
 
 struct Column {
@@ -67,16 +71,23 @@ impl Layout {
         let mut primary: Vec<&Column> = all.iter().filter(|column| column.in_key > 0).collect();
         primary.sort_by_key(|column| column.in_key);
         let is_free = |name: &&str| !all.iter().any(|column| column.name.eq_ignore_ascii_case(&quoted(name)));
-        // If columns hide all names of the rowid, the triggers fail for lack of a key.
-        let key: Vec<String> = match ["rowid", "_rowid_", "oid"].into_iter().find(is_free) {
-            Some(rowid) if !has_no_rowid => vec![rowid.to_owned()],
-            _ => primary.iter().map(|column| column.name.clone()).collect(),
+        // If columns hide all names of the rowid, writes fail for lack of a key.
+        let key: Vec<String> = if has_no_rowid {
+            primary.iter().map(|column| column.name.clone()).collect()
+        } else {
+            ["rowid", "_rowid_", "oid"].into_iter().find(is_free).map(str::to_owned).into_iter().collect()
         };
         let others = all.iter().filter(|column| !column.is_generated && !key.contains(&column.name));
         let columns: Vec<String> =
             key.iter().cloned().chain(others.map(|column| column.name.clone())).collect();
         let is_guarded = vec![false; columns.len()];
         let mut layout = Self { name: quoted(table), key, columns, is_guarded, ..Self::default() };
+        if has_no_rowid {
+            let sql = "SELECT x.coll FROM pragma_index_list(?, 'main') i, pragma_index_xinfo(i.name, 'main') x \
+                WHERE i.origin = 'pk' AND x.key ORDER BY x.seqno";
+            layout.collations =
+                connection.prepare(sql)?.query_map([table], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        }
         let mut indexes = connection.prepare(
             "SELECT i.name, s.sql FROM pragma_index_list(?, 'main') i LEFT JOIN main.sqlite_schema s ON s.name = i.name \
              AND s.type = 'index' WHERE i.\"unique\"",
@@ -114,7 +125,7 @@ impl Layout {
                     .for_each(|(name, own)| *own |= *name == column.name);
                 (column.name.clone(), new(column))
             } else {
-                is_computed = true;
+                (is_computed, self.has_expression) = (true, true);
                 let expression = expressions.get(place as usize).copied().unwrap_or("NULL");
                 let row: Vec<String> =
                     all.iter().map(|column| format!("{} AS {}", new(column), column.name)).collect();

@@ -232,14 +232,26 @@ impl Capture {
             // They decide which foreign keys the commit checks.
             self.builder.enter(Context { seed: 0, settings: Some(Vec::from_iter(pragmas.setting())) });
         } else {
-            self.take_rows(connection, committed)?;
-            self.add_counters(connection, committed)?;
+            let touched = self.take_rows(connection, committed)?;
+            if self.version.is_some_and(|version| schema_version(connection) != Ok(version)) {
+                let message = "a virtual table has created a table, which the other servers would lack";
+                return Err(Message::error("0A000", message).hint("Use FTS4 or FTS5."));
+            }
+            self.add_counters(connection, committed, &touched)?;
         }
         std::mem::take(&mut self.builder).finish(Vec::new())
     }
 
     /// Adds the changes to the counters of `AUTOINCREMENT`, whose table has no triggers.
-    fn add_counters(&mut self, connection: &Connection, committed: &Connection) -> rusqlite::Result<()> {
+    fn add_counters(
+        &mut self,
+        connection: &Connection,
+        committed: &Connection,
+        touched: &Touched,
+    ) -> rusqlite::Result<()> {
+        if !connection.table_exists(Some("main"), "sqlite_sequence")? {
+            return Ok(());
+        }
         let counters = |connection: &Connection| -> rusqlite::Result<BTreeSet<Vec<Cell>>> {
             if !connection.table_exists(Some("main"), "sqlite_sequence")? {
                 return Ok(BTreeSet::new());
@@ -248,13 +260,14 @@ impl Capture {
             query.query_map([], |row| Ok(cells(row)))?.collect()
         };
         let (old, new) = (counters(committed)?, counters(connection)?);
-        // A table that was created again has lost its counter there, whatever its value is.
-        let is_changed = |row: &&Vec<Cell>| !self.sealed.is_empty() || !old.contains(*row);
+        // Applying rows moves a counter in its own way, and a table that was created again has lost its counter.
+        let tables = self.sealed.iter().map(|(_, earlier)| earlier).chain([touched]).flat_map(Touched::keys);
+        let mut names: BTreeSet<Cell> = tables.map(|table| Cell::Text(table.clone().into_bytes())).collect();
+        let all = new.iter().filter(|_| !self.sealed.is_empty());
+        names.extend(old.symmetric_difference(&new).chain(all).map(|row| row[0].clone()));
         let (mut deleted, mut inserted) = (Vec::new(), Vec::new());
-        old.difference(&new)
-            .chain(new.iter().filter(is_changed))
-            .for_each(|row| put_row(&mut deleted, &row[..1]));
-        new.iter().filter(is_changed).for_each(|row| put_row(&mut inserted, row));
+        names.iter().for_each(|name| put_row(&mut deleted, std::slice::from_ref(name)));
+        new.iter().filter(|row| names.contains(&row[0])).for_each(|row| put_row(&mut inserted, row));
         push(&mut self.builder, "DELETE FROM main.sqlite_sequence WHERE name = ?".to_owned(), deleted);
         let insert = "INSERT OR REPLACE INTO main.sqlite_sequence (name, rowid, seq) VALUES (?, ?, ?)";
         push(&mut self.builder, insert.to_owned(), inserted);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rusqlite::{Connection, OptionalExtension as _, params_from_iter};
 
 use super::cell::{Cell, HASH, cells, hash, hash_sql};
-use super::layout::Layout;
+use super::layout::{Layout, quoted};
 use crate::core::changes::ChangesBuilder;
 use crate::sql::Statement;
 use crate::wire::Message;
@@ -46,8 +46,14 @@ pub(super) fn add_changes(
             format!("the columns of {name} hide its rowid, so it cannot be written to"),
         ));
     }
-    let found =
-        Vec::from_iter(key.iter().zip(1..).map(|(column, at)| format!("{column} = ?{at}"))).join(" AND ");
+    let collate = |at: usize| {
+        layout.collations.get(at).map(|own| format!(" COLLATE {}", quoted(own))).unwrap_or_default()
+    };
+    let conditions =
+        key.iter().enumerate().map(|(at, column)| format!("{column} = ?{}{}", at + 1, collate(at)));
+    let found = Vec::from_iter(conditions).join(" AND ");
+    // Nothing reports the rows that `REPLACE` has deleted from these.
+    let on_conflict = if layout.is_shadow || layout.has_expression { "REPLACE" } else { "ABORT" };
     let query = format!("SELECT {} FROM main.{name} WHERE {found}", columns.join(", "));
     let (mut current, mut earlier) =
         (connection.prepare(&query)?, committed.map(|own| own.prepare(&query)).transpose()?);
@@ -101,7 +107,7 @@ pub(super) fn add_changes(
             }
             Shape::Insert => {
                 format!(
-                    "INSERT OR ABORT INTO main.{name} ({}) VALUES ({})",
+                    "INSERT OR {on_conflict} INTO main.{name} ({}) VALUES ({})",
                     columns.join(", "),
                     vec!["?"; columns.len()].join(", ")
                 )
