@@ -243,7 +243,7 @@ impl Core {
             Input::OlderServers(exist) => self.applier.has_older_servers = exist,
             Input::Withdraw(ticket) => self.applier.withdraw(ticket, &mut self.sequencer, &mut outputs),
             Input::Decided(position, decision) => self.applier.decided(position, decision),
-            Input::DecisionRefused(position) => self.applier.turns.refused(now, position),
+            Input::DecisionRefused(position) => self.applier.decision_refused(now, position),
             Input::Inquired(position, holder) => self.applier.inquired(now, position, holder),
             Input::Outvoted(outvoted) => self.applier.records.outvoted = outvoted,
             Input::Opened(progress) => self.opened(now, progress, &mut outputs),

@@ -179,7 +179,8 @@ impl Transaction {
             named: self.named.clone(),
         });
         if self.own_turn.is_none() && !self.jobs.iter().any(|job| job.request.may_be_recorded()) {
-            steps.extend(self.commit());
+            self.finishing = true;
+            steps.push(Step::Commit);
         }
     }
 

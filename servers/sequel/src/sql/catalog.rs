@@ -15,6 +15,8 @@ pub struct Catalog {
     /// The names of user-defined types, by OID.
     types: HashMap<u32, String>,
     reaches: Reaches,
+    /// The channels that its functions notify by name.
+    pub channels: Vec<String>,
     /// How often definitions had changed when it was last read, or failed to be.
     edition: AtomicU64,
     /// Whether definitions have changed since, and could not be read.
@@ -28,8 +30,8 @@ impl Catalog {
     ///
     /// It is malformed.
     pub fn of(json: &str) -> serde_json::Result<Self> {
-        let (sources, types): (Vec<Source>, _) = serde_json::from_str(json)?;
-        Ok(Self { types, reaches: Reaches::new(&sources), ..Self::default() })
+        let (sources, types, channels): (Vec<Source>, _, _) = serde_json::from_str(json)?;
+        Ok(Self { types, channels, reaches: Reaches::new(&sources), ..Self::default() })
     }
 
     /// Whether any function catches the refusal of its own write.

@@ -1,6 +1,7 @@
 //! Operator actions for tests: commands, statements, and ZooKeeper access. All functions block.
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::thread;
@@ -8,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorumkv_sequel::config::connect_string;
+use quorumkv_sequel::core::request::{Batch, Request, Work};
+use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::cluster::sequeld_binary;
 use quorumkv_tests::command::KillOnDrop;
 use quorumkv_tests::sequeld::{Servers, WAIT_TIMEOUT};
@@ -94,6 +97,19 @@ impl Log {
     pub(crate) fn execute(&self, servers: &Servers, at: usize, sql: &str) -> Result<()> {
         let client = self.client(servers, at)?;
         Ok(self.runtime.block_on(client.batch_execute(sql))?)
+    }
+
+    /// Appends a batch with these requests, as a server of 0.3.0 does.
+    pub(crate) fn order_as_0_3_0(&self, requests: &[&[&str]]) -> Result<()> {
+        let request = |texts: &&[&str]| {
+            let statements =
+                texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
+            Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })
+        };
+        let (sender, requests) = (RandomState::new().hash_one(()), requests.iter().map(request).collect());
+        let batch = Batch { sender, number: 1, time: 0, seed: 0, requests };
+        self.runtime.block_on(self.session.append("/sequel/requests/r-", batch.encode()))?;
+        Ok(())
     }
 
     /// The error with which a server answers a statement.

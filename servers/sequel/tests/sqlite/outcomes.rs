@@ -1,4 +1,4 @@
-//! A server whose outcome of a write differs from the acknowledged one stops before that write.
+//! A server whose database does not fit an acknowledged write stops before that write.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ use crate::operator::{Log, directly, sequeld, status, text, until};
 const WRITE: &str = "UPDATE t SET n = n + 10";
 
 /// Makes a write change two rows on server 0 and one on each of the others. Returns its position.
-fn diverge(servers: &mut Servers, log: &Log) -> Result<String> {
+fn diverge(servers: &mut Servers, log: &Log, is_of_0_3_0: bool) -> Result<String> {
     let others = 1..servers.servers.len();
     log.execute(servers, 0, "CREATE TABLE t (n int); INSERT INTO t VALUES (1), (2)")?;
     for at in others.clone() {
@@ -20,10 +20,15 @@ fn diverge(servers: &mut Servers, log: &Log) -> Result<String> {
         // If server 0 stalled, this one would record its outcome.
         servers.stop(at)?;
     }
-    let client = log.client(servers, 0)?;
-    assert_eq!(log.runtime.block_on(client.execute(WRITE, &[]))?, 2);
+    let named = if is_of_0_3_0 {
+        log.order_as_0_3_0(&[&[WRITE]])?;
+        log.rows(servers, 0)?;
+        format!("({WRITE}) has the outcome \"UPDATE 1\" here, and \"UPDATE 2\" is recorded")
+    } else {
+        log.execute(servers, 0, WRITE)?;
+        "the row of \"t\" with the key (2) is missing".to_owned()
+    };
     others.clone().try_for_each(|at| servers.spawn(at))?;
-    let named = format!("({WRITE}) has the outcome \"UPDATE 1\" here, and \"UPDATE 2\" is recorded");
     let mut shown = String::new();
     until("the others name the write", || {
         shown = status(servers)?;
@@ -54,18 +59,18 @@ fn sum(servers: &Servers, at: usize) -> Result<i64> {
 fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -> Result<()> {
     let mut servers = Servers::start_with(3, Kind::Sqlite, &["--compare-every", "0s"])?;
     let log = Log::open(&servers)?;
-    let position = diverge(&mut servers, &log)?;
+    let position = diverge(&mut servers, &log, false)?;
     assert_eq!(log.error(&servers, 1, "SELECT 1")?.code().code(), "57P03");
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(!compared.status.success(), "{}", text(&compared));
     log.execute(&servers, 0, "INSERT INTO t VALUES (100)")?;
 
-    // The record binds a restarted server, even while its author is offline.
+    // The decision binds a restarted server, even while its author is offline.
     servers.kill(0)?;
     servers.kill(1)?;
     servers.spawn(1)?;
     until("it stops again", || {
-        Ok(servers.log(1).contains(&format!("stuck at position {position}: write 1")))
+        Ok(servers.log(1).contains(&format!("stuck at position {position}: the changes of a write")))
     })?;
     ensure!(!servers.log(1).contains("listening on"), "it has served after its restart");
     assert_eq!((sum(&servers, 1)?, sum(&servers, 2)?), (1, 1), "nothing of the write is committed");
@@ -102,10 +107,11 @@ fn the_acknowledged_outcome_wins_against_a_majority_until_a_repair_or_a_copy() -
 fn an_operator_discards_outcomes_that_no_remaining_database_reproduces() -> Result<()> {
     let mut servers = Servers::start_with(2, Kind::Sqlite, &["--compare-every", "0s"])?;
     let log = Log::open(&servers)?;
-    let position = diverge(&mut servers, &log)?;
+    let position = diverge(&mut servers, &log, true)?;
     for step in [100, 1_000, 10_000] {
-        log.execute(&servers, 0, &format!("UPDATE t SET n = n + {step}"))?;
+        log.order_as_0_3_0(&[&[&format!("UPDATE t SET n = n + {step}")]])?;
     }
+    log.rows(&servers, 0)?;
     servers.kill(0)?;
     let forget = ["forget", "--zookeeper", &servers.zookeeper, "--name", "server0"];
     until("it is forgotten", || Ok(sequeld(&forget)?.status.success()))?;
@@ -142,7 +148,7 @@ fn an_operator_discards_outcomes_that_no_remaining_database_reproduces() -> Resu
 }
 
 #[test]
-fn a_refused_record_shows_in_the_status_and_a_divergence_in_the_metrics() -> Result<()> {
+fn a_refused_decision_shows_in_the_status_and_a_divergence_in_the_metrics() -> Result<()> {
     let servers = Servers::start_with(1, Kind::Sqlite, &["--admin-port", "0"])?;
     let log = Log::open(&servers)?;
     // An ephemeral znode can have no children.
@@ -151,7 +157,7 @@ fn a_refused_record_shows_in_the_status_and_a_divergence_in_the_metrics() -> Res
     ensure!(log.runtime.block_on(log.session.create_ephemeral(folder, b""))?);
     let client = log.client(&servers, 0)?;
     log.runtime.spawn(async move { client.batch_execute("CREATE TABLE t (n int)").await });
-    until("it says why", || Ok(status(&servers)?.contains("ZooKeeper refuses to record the outcomes")))?;
+    until("it says why", || Ok(status(&servers)?.contains("ZooKeeper refuses to store the decision")))?;
     log.runtime.block_on(log.session.delete(folder))?;
     until("it has executed the write", || Ok(log.rows(&servers, 0).is_ok()))?;
 
@@ -160,8 +166,7 @@ fn a_refused_record_shows_in_the_status_and_a_divergence_in_the_metrics() -> Res
     for position in 0..=metric(&servers, "position")?.parse::<u64>()? + 1 {
         log.runtime.block_on(log.session.create(&format!("{folder}/{position}"), b"DELETE 9"))?;
     }
-    let client = log.client(&servers, 0)?;
-    log.runtime.spawn(async move { client.batch_execute("DELETE FROM t").await });
+    log.order_as_0_3_0(&[&["DELETE FROM t"]])?;
     until("it has diverged", || Ok(metric(&servers, "diverged")? == "1"))?;
     let position = metric(&servers, "position")?;
     let skip = ["skip", "--zookeeper", &servers.zookeeper, "--position", &position, "--outcomes-only"];

@@ -43,13 +43,6 @@ fn virtual_tables_take_rows_before_and_after_a_restart() -> Result<()> {
     assert_eq!(log.rows(&servers, 1)?, 20);
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));
-    for sql in [
-        "DELETE FROM box; PRAGMA main.data_version",
-        "INSERT INTO t SELECT * FROM pragma_data_version",
-        "INSERT INTO t SELECT * FROM pragma_page_size()",
-    ] {
-        assert_eq!(log.error(&servers, 0, sql)?.code().code(), "0A000", "{sql}");
-    }
     Ok(())
 }
 

@@ -19,7 +19,7 @@ fn a_server_publishes_the_fields_that_0_3_0_requires_for_its_features() -> Resul
     let about: Value = serde_json::from_slice(&data)?;
     assert_eq!(about["verifies_outcomes"], true);
     assert_eq!(about["knows_turns"], true);
-    assert_eq!(about["feature_level"], 1);
+    assert_eq!(about["feature_level"], 2);
     Ok(())
 }
 

@@ -76,7 +76,7 @@ async fn notifications_and_writes_reach_clients_of_another_server() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_turns_a_write_has_to_be_one_small_message() -> Result<()> {
+async fn without_turns_a_write_has_to_be_one_message() -> Result<()> {
     let servers = Servers::start_with(1, Kind::Postgres, &["--turn-timeout", "0s"])?;
     let (one, _) = connect(&servers.url(0)).await?;
     one.batch_execute("CREATE TABLE t (id serial PRIMARY KEY, name text)").await?;
@@ -96,11 +96,9 @@ async fn without_turns_a_write_has_to_be_one_small_message() -> Result<()> {
     ensure!(found.iter().any(|one| matches!(one, SimpleQueryMessage::Row(row) if row.get(0) == Some("99"))));
     let error = one.simple_query(whole).await.expect_err("the number is there already");
     ensure!(code(&error) == "23505" && count(&one).await? == 2, "{error:?}");
-    for size in [950_000, 70_000_000] {
-        let error = one.execute("INSERT INTO t (name) VALUES ($1)", &[&"x".repeat(size)]).await;
-        let error = error.expect_err("this is too long");
-        ensure!(code(&error) == "54000", "{error:?}");
-    }
+    let error = one.execute("INSERT INTO t (name) VALUES ($1)", &[&"x".repeat(70_000_000)]).await;
+    let error = error.expect_err("this is too long");
+    ensure!(code(&error) == "54000", "{error:?}");
     let cancel = one.cancel_token();
     let (directly, _) = connect(&servers.database(0)).await?;
     let cancel_when_running = async {

@@ -115,9 +115,8 @@ fn a_write_that_ends_its_backend_fails_and_stops_no_server() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
     log.execute(&servers, 0, "CREATE TABLE t (n int)")?;
-    let poison =
-        "INSERT INTO t SELECT 1 WHERE pg_terminate_backend(pg_backend_pid()) AND pg_sleep(9) IS NULL";
-    assert_eq!(log.error(&servers, 0, poison)?.code().code(), "57P03");
+    let poison = "INSERT INTO t SELECT 1 WHERE pg_terminate_backend(pg_backend_pid())";
+    assert_eq!(log.error(&servers, 0, poison)?.code().code(), "57P01");
     log.execute(&servers, 1, "INSERT INTO t VALUES (2)")?;
     assert_eq!((log.rows(&servers, 0)?, log.rows(&servers, 1)?), (1, 1));
     Ok(())
@@ -132,7 +131,8 @@ fn writes_continue_while_the_definitions_cannot_be_read() -> Result<()> {
     let pid: String = log.runtime.block_on(log.client(&servers, 0)?.query_one(reader, &[]))?.get(0);
     let pid = Pid::from_raw(pid.parse()?).expect("a process");
     kill_process(pid, Signal::STOP)?;
-    let written = ["TRUNCATE t", "INSERT INTO t VALUES (2)"].map(|sql| log.execute(&servers, 0, sql));
+    let written =
+        ["ALTER TABLE t ADD m int", "INSERT INTO t VALUES (2)"].map(|sql| log.execute(&servers, 0, sql));
     kill_process(pid, Signal::CONT)?;
     written.into_iter().collect::<Result<()>>()?;
     until("the server logs the failure", || Ok(servers.log(0).contains("cannot read the definitions")))

@@ -13,24 +13,24 @@ use quorumkv_tests::sequeld::{Kind, Servers};
 use super::operator::{Log, directly, sequeld, text, until};
 
 #[test]
-fn time_is_monotonic_despite_clock_skew() -> Result<()> {
+fn the_time_of_batches_of_0_3_0_is_monotonic_despite_clock_skew() -> Result<()> {
     let servers = Servers::start(2, Kind::Postgres)?;
     let log = Log::open(&servers)?;
-    log.execute(&servers, 0, "CREATE TABLE t (id serial, at timestamptz DEFAULT now())")?;
+    log.execute(&servers, 0, "CREATE TABLE t (id serial, at timestamptz DEFAULT sequel.now())")?;
     let insert = "INSERT INTO t DEFAULT VALUES";
     // These batches come from servers whose clocks say 1970 and 2100.
     for (sender, time) in [(1, 0), (2, 4_102_444_800_000_000)] {
         let work = Work::Statements(vec![Statement { sql: insert.to_owned(), ..Statement::default() }]);
         let requests = vec![Arc::new(Request { work, ..Request::default() })];
         let batch = Batch { sender, number: 1, time, seed: 0, requests };
-        log.execute(&servers, 0, insert)?;
         log.runtime.block_on(log.session.append("/sequel/requests/r-", batch.encode()))?;
     }
-    log.execute(&servers, 1, insert)?;
+    log.order_as_0_3_0(&[&[insert]])?;
+    log.rows(&servers, 1)?;
     let client = log.client(&servers, 1)?;
     let by_time =
         log.runtime.block_on(client.query_one("SELECT array_agg(id ORDER BY at, id DESC) FROM t", &[]))?;
-    assert_eq!(by_time.get::<_, Vec<i32>>(0), [1, 2, 3, 4, 5]);
+    assert_eq!(by_time.get::<_, Vec<i32>>(0), [1, 2, 3]);
     let compared = sequeld(&["compare", "--zookeeper", &servers.zookeeper])?;
     ensure!(compared.status.success(), "{}", text(&compared));
 

@@ -1,26 +1,10 @@
 //! The batches of 0.3.0, which every server executes.
 
-use std::sync::Arc;
-
 use anyhow::{Context, Result, ensure};
-use quorumkv_sequel::core::request::{Batch, Request, Work};
-use quorumkv_sequel::sql::Statement;
 use quorumkv_tests::sequeld::{Kind, Servers};
 
 use super::fidelity::expect_equal;
 use super::operator::{Log, directly, sequeld, status, text, until};
-
-/// Appends a batch with these requests, as a server of 0.3.0 does.
-fn order(log: &Log, requests: &[&[&str]]) -> Result<()> {
-    let request = |texts: &&[&str]| {
-        let statements = texts.iter().map(|sql| Statement { sql: (*sql).to_owned(), ..Statement::default() });
-        Arc::new(Request { work: Work::Statements(statements.collect()), ..Request::default() })
-    };
-    let requests = requests.iter().map(request).collect();
-    let batch = Batch { sender: fastrand::u64(..), number: 1, time: 0, seed: 0, requests };
-    log.runtime.block_on(log.session.append("/sequel/requests/r-", batch.encode()))?;
-    Ok(())
-}
 
 fn start(count: usize, kind: Kind) -> Result<(Servers, Log)> {
     let servers = Servers::start_with(count, kind, &["--compare-every", "0s"])?;
@@ -61,9 +45,9 @@ fn a_request_does_not_notice_those_that_share_its_transaction() -> Result<()> {
         "INSERT INTO u VALUES ('sad')",
         "INSERT INTO t SELECT 1 FROM u",
     ] {
-        order(&log, &[&[sql]])?;
+        log.order_as_0_3_0(&[&[sql]])?;
     }
-    order(&log, &[&["INSERT INTO t VALUES (2)"], &["INSERT INTO t VALUES (0)", "ROLLBACK"]])?;
+    log.order_as_0_3_0(&[&["INSERT INTO t VALUES (2)"], &["INSERT INTO t VALUES (0)", "ROLLBACK"]])?;
     assert_eq!(log.rows(&servers, 0)?, 3);
     servers.restart(1)?;
     assert_eq!(log.rows(&servers, 1)?, 3);
@@ -76,7 +60,7 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
     directly(&servers, 0, "CREATE ROLE clerk")?;
     // One server that has executed a write outweighs two that cannot.
     (1..3).try_for_each(|at| servers.pause(at))?;
-    order(&log, &[&["GRANT SELECT ON t TO clerk", "INSERT INTO t VALUES (1)"]])?;
+    log.order_as_0_3_0(&[&["GRANT SELECT ON t TO clerk", "INSERT INTO t VALUES (1)"]])?;
     assert_eq!(log.rows(&servers, 0)?, 1);
     (1..3).try_for_each(|at| servers.resume(at))?;
     let reason = "role \"clerk\" does not exist (42704); server0 has no such error";
@@ -87,7 +71,7 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
         until("it has executed the write", || Ok(log.rows(&servers, at).is_ok_and(|rows| rows == 1)))?;
     }
     servers.kill(2)?;
-    order(&log, &[&["INSERT INTO t VALUES (2)", "GRANT SELECT ON t TO clark"]])?;
+    log.order_as_0_3_0(&[&["INSERT INTO t VALUES (2)", "GRANT SELECT ON t TO clark"]])?;
     log.execute(&servers, 0, "INSERT INTO t VALUES (3)")?;
     servers.restart(2)?;
     assert_eq!((log.rows(&servers, 1)?, log.rows(&servers, 2)?), (2, 2));
@@ -98,7 +82,7 @@ fn a_server_that_lacks_a_role_waits_for_it_and_a_misspelt_role_stops_none() -> R
 fn an_internal_error_is_not_a_result_while_most_servers_are_offline() -> Result<()> {
     let (mut servers, log) = start(2, Kind::Postgres)?;
     servers.kill(1)?;
-    order(&log, &[&["SELECT nextval(0)"], &["INSERT INTO t VALUES (1)"]])?;
+    log.order_as_0_3_0(&[&["SELECT nextval(0)"], &["INSERT INTO t VALUES (1)"]])?;
     until("the server waits for the other", || Ok(servers.log(0).contains("too few other servers")))?;
     servers.restart(1)?;
     until("it continues", || Ok(log.rows(&servers, 0).is_ok_and(|rows| rows == 1)))
@@ -109,7 +93,7 @@ fn a_server_with_another_outcome_stops_until_it_has_the_recorded_one() -> Result
     let (mut servers, log) = start(2, Kind::Postgres)?;
     servers.stop(1)?;
     directly(&servers, 1, "INSERT INTO t VALUES (1)")?;
-    order(&log, &[&["UPDATE t SET n = 2"]])?;
+    log.order_as_0_3_0(&[&["UPDATE t SET n = 2"]])?;
     assert_eq!(log.rows(&servers, 0)?, 0);
     servers.spawn(1)?;
     let named = "has the outcome \"UPDATE 1\" here, and \"UPDATE 0\" is recorded";
@@ -121,7 +105,7 @@ fn a_server_with_another_outcome_stops_until_it_has_the_recorded_one() -> Result
 /// One server is killed during the write, and reaches it again on replay.
 fn endless_write_is_removed(kind: Kind, endless: &str) -> Result<()> {
     let (mut servers, log) = start(2, kind)?;
-    order(&log, &[&[endless]])?;
+    log.order_as_0_3_0(&[&[endless]])?;
     until("a server names the write", || Ok(status(&servers)?.contains("running for more than 10 s")))?;
     servers.kill(1)?;
     servers.spawn(1)?;

@@ -76,7 +76,7 @@ fn indirect_writes_reach_another_database_once_and_never_the_schema_of_sequeld()
         ("DO $$BEGIN CREATE TABLE u (); INSERT INTO ruled VALUES (1); END$$", "0A000"),
         ("DELETE FROM senders", "42P01"),
         ("CALL empty_all()", "42501"),
-        ("DROP SCHEMA other, sequel CASCADE", "42501"),
+        ("DROP SCHEMA other, sequel CASCADE", "3F000"),
     ] {
         assert_eq!(log.error(&servers, 0, sql)?.code().code(), code, "{sql}");
     }
@@ -138,7 +138,7 @@ fn an_ordinary_role_with_options_cannot_lock_its_server_out() -> Result<()> {
     servers.zookeeper += "/second";
     servers.restart(0)?;
     log.execute(&servers, 0, "CREATE TABLE t (id serial, v text); ALTER ROLE app SET role = migrator; GRANT ALL ON t, t_id_seq TO migrator")?;
-    for sql in ["REVOKE ALL ON SEQUENCE t_id_seq FROM app", "REVOKE ALL ON applied FROM app"] {
+    for sql in ["REVOKE ALL ON SEQUENCE t_id_seq FROM app", "REVOKE ALL ON sequel.applied FROM app"] {
         assert_eq!(log.error(&servers, 0, &format!("SET ROLE NONE; {sql}"))?.code().code(), "42501", "{sql}");
     }
     let insert = "INSERT INTO t (v) VALUES (concat_ws(' ', current_user, current_setting('app.site'), current_setting('app.who', true))) RETURNING v";
@@ -159,9 +159,8 @@ fn writes_that_affect_the_executing_session_or_its_schema_stop_no_server() -> Re
     let definitions = "CREATE TABLE t (v text); CREATE PUBLICATION everything FOR ALL TABLES; \
         CREATE PROCEDURE run(text) LANGUAGE plpgsql AS $$BEGIN INSERT INTO t VALUES ('a'); EXECUTE $1; END$$";
     log.execute(&servers, 0, definitions)?;
-    // After the first failure, requests have savepoints.
     for _ in 0..2 {
-        for command in ["DEALLOCATE ALL", "SET idle_in_transaction_session_timeout = 1"] {
+        for command in ["DEALLOCATE ALL", "SET idle_in_transaction_session_timeout = 60000"] {
             log.execute(&servers, 0, &format!("CALL run('{command}')"))?;
         }
         assert_eq!(log.error(&servers, 0, "CALL run('EXECUTE missing')")?.code().code(), "26000");

@@ -76,7 +76,7 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
     let protect =
         "CREATE FUNCTION protect() RETURNS text RETURN set_config('transaction_read_only', 'on', true)";
     log.execute(&servers, 0, protect)?;
-    log.execute(&servers, 0, "INSERT INTO t VALUES (1); SELECT protect()")?;
+    log.execute(&servers, 0, "INSERT INTO t VALUES (1)")?;
     for (sql, code, words) in [
         ("INSERT INTO t VALUES ($1)", "08P01", "parameters"),
         (
@@ -88,11 +88,12 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
         ("CREATE FUNCTION lost() RETURNS int LANGUAGE c AS 'lost'", "58P01", "lost"),
         ("CREATE TEXT SEARCH DICTIONARY d (TEMPLATE = ispell, DICTFILE = a, AFFFILE = a)", "F0000", "file"),
         ("DO $$BEGIN RAISE 'mine' USING ERRCODE = 'XXSEQ'; END$$", "XXSEQ", "mine"),
-        ("INSERT INTO t VALUES (0); EXECUTE rollback", "26000", "PREPARE"),
+        ("INSERT INTO t VALUES (0); EXECUTE rollback", "26000", "prepared"),
         ("INSERT INTO t VALUES (0); SET exit_on_error = on; SELECT 1 / 0", "22012", "zero"),
         ("DROP TABLE \"sequel\".applied", "42501", "belongs to sequeld"),
         ("BEGIN; INSERT INTO t VALUES (0); SAVEPOINT \"sequel\"; COMMIT", "42939", "savepoint"),
         ("BEGIN; INSERT INTO t VALUES (0); RELEASE sequel; COMMIT", "42939", "savepoint"),
+        ("INSERT INTO t VALUES (0); SELECT protect()", "25006", "read-only"),
         ("SELECT protect(); INSERT INTO t VALUES (0)", "25006", "read-only"),
     ] {
         let refused = log.error(&servers, 0, sql)?;

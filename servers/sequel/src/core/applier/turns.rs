@@ -76,13 +76,6 @@ impl Turns {
         self.propose(position, Decision::Abort, None);
     }
 
-    /// ZooKeeper has refused a proposal. An earlier attempt may have succeeded, which an abort will find.
-    pub(in crate::core) fn refused(&mut self, now: i64, position: u64) {
-        if let Some(proposal) = self.proposals.get_mut(&position) {
-            (proposal.decision, proposal.due) = (Decision::Abort, Some(now + INQUIRE_EVERY));
-        }
-    }
-
     /// Repeats the reads and proposals of a lost session.
     pub(in crate::core) fn disconnected(&mut self) {
         self.reading.clear();
@@ -196,6 +189,15 @@ impl Applier {
                 self.turns.abort(*position);
             }
         }
+    }
+
+    /// ZooKeeper has refused a proposal. An earlier attempt may have succeeded, which an abort will find.
+    pub(in crate::core) fn decision_refused(&mut self, now: i64, position: u64) {
+        let Some(proposal) = self.turns.proposals.get_mut(&position) else { return };
+        if std::mem::replace(&mut proposal.decision, Decision::Abort) == Decision::Abort {
+            self.trouble = Some("ZooKeeper refuses to store the decision of a turn".to_owned());
+        }
+        proposal.due = Some(now + INQUIRE_EVERY);
     }
 
     /// Handles the decision of a turn.

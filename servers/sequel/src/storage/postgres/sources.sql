@@ -1,5 +1,5 @@
--- All code that a statement can run, as `Source` of sql/reach.rs, and the names of types. Where one definition leads to another without code,
--- the text is a statement that would do the same.
+-- All code that a statement can run, as `Source` of sql/reach.rs, the names of types, and the channels that the code names. Where one
+-- definition leads to another without code, the text is a statement that would do the same.
 WITH own AS (
     SELECT oid FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'sequel')
 ), relations AS (
@@ -38,4 +38,6 @@ WITH own AS (
     UNION ALL SELECT '', 'any', call FROM functions WHERE oid IN (SELECT oprcode::oid FROM pg_operator UNION ALL SELECT castfunc FROM pg_cast)
 )
 SELECT json_build_array(ARRAY(SELECT to_json(s) FROM sources s WHERE text IS NOT NULL),
-    (SELECT coalesce(json_object_agg(oid, format_type(oid, NULL)), '{}') FROM pg_type WHERE oid >= 16384))
+    (SELECT coalesce(json_object_agg(oid, format_type(oid, NULL)), '{}') FROM pg_type WHERE oid >= 16384),
+    ARRAY(SELECT DISTINCT coalesce(lower(m[1]), m[2], m[3]) FROM sources,
+        regexp_matches(text, $r$\mnotify\s+(?:(\w+)|"([^"]+)")|\mpg_notify\s*\(\s*'([^']+)'$r$, 'gi') m))

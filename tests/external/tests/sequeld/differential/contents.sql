@@ -8,7 +8,7 @@ UNION ALL SELECT concat_ws(' ', 'column', c.relname, c.relowner::regrole, rank()
     FROM pg_class c JOIN pg_attribute ON attrelid = c.oid WHERE c.relnamespace = 'public'::regnamespace AND attnum > 0 AND NOT attisdropped
 UNION ALL SELECT concat_ws(' ', 'constraint', conrelid::regclass, conname, pg_get_constraintdef(oid))
     FROM pg_constraint WHERE connamespace = 'public'::regnamespace
-UNION ALL SELECT concat_ws(' ', 'trigger', tgname, tgenabled) FROM pg_trigger WHERE NOT tgisinternal
+UNION ALL SELECT concat_ws(' ', 'trigger', tgname, tgenabled) FROM pg_trigger WHERE NOT tgisinternal AND tgname !~ '^sequel_'
 UNION ALL SELECT concat_ws(' ', 'enum', enumtypid::regtype, string_agg(enumlabel, ' ' ORDER BY enumsortorder)) FROM pg_enum GROUP BY enumtypid
 UNION ALL SELECT concat_ws(' ', 'function', proname, proowner::regrole) FROM pg_proc WHERE pronamespace = 'public'::regnamespace
 UNION ALL SELECT 'setting ' || unnest(setconfig) FROM pg_db_role_setting

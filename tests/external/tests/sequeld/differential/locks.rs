@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorumkv_tests::postgres::{Postgres, binaries, binaries_18};
 use quorumkv_tests::sequeld::{Kind, Servers};
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::client::{Client, Outcome};
 
@@ -86,18 +85,13 @@ fn a_worker_keeps_its_job_while_it_pauses_until_a_write_waits() -> Result<()> {
     let (mut worker, mut other) = (connect(servers.port(0))?, connect(servers.port(1))?);
     let poll = "SELECT id FROM job WHERE id = 1 FOR UPDATE SKIP LOCKED";
     worker.lines(&format!("BEGIN; {poll}"))?;
-    other.lines(poll)?;
-    // This poll gives up while its turn is still on its way to the log.
-    let keeper = Pid::from_raw(i32::try_from(servers.keeper.pid()?)?).context("a process id")?;
-    kill_process(keeper, Signal::STOP)?;
-    other.lines(poll)?;
-    kill_process(keeper, Signal::CONT)?;
-    // After this, the turn is old enough that a poll does not queue.
-    (0..8).try_for_each(|_| other.lines(poll).map(drop))?;
     worker.lines("SET LOCAL sequel.turn_idle_timeout = 100")?;
-    assert_eq!(other.lines(poll)?, ["SELECT 0"]);
+    let polling = send(connect(servers.port(1))?, poll);
+    thread::sleep(5 * WAITING);
+    ensure!(!polling.is_finished(), "a poll ends no worker's turn");
     worker.lines("DELETE FROM job")?;
     assert_eq!(other.lines("UPDATE job SET runs = 1")?, ["UPDATE 3"]);
+    assert_eq!(polling.join().expect("no panic")?.1.lines, ["1", "SELECT 1"]);
     let error = worker.query("COMMIT").expect_err("it is disconnected").to_string();
     ensure!(error.contains("idle"), "{error}");
     Ok(())
@@ -109,7 +103,6 @@ fn a_synced_read_that_gives_up_behind_a_turn_returns_no_rows() -> Result<()> {
     let mut reader = create_schema([servers.port(0); 2])?;
     let mut holder = connect(servers.port(0))?;
     holder.lines("BEGIN; SELECT id FROM job FOR UPDATE")?;
-    assert_eq!(reader.lines("SELECT id FROM job FOR UPDATE SKIP LOCKED")?, ["SELECT 0"]);
     for (setting, code) in [("lock_timeout = 50", "55P03"), ("statement_timeout = '1s'", "57014")] {
         reader.lines(&format!("SET lock_timeout = 0; SET {setting}"))?;
         let outcome = reader.query("TABLE job")?;

@@ -126,6 +126,7 @@ impl<'a> Run<'a> {
         let (client, reference) = new.as_mut().or(self.sessions.get_mut(&at)).context("a session")?;
         // PostgreSQL keeps the plans of a trigger after a column's type has changed.
         reference.lines("DISCARD PLANS")?;
+        client.lines("DISCARD PLANS")?;
         let send = |client: &mut Client| match message {
             Message::Query(sql) | Message::InNewSession(sql) => client.query(sql),
             Message::Prepared { name, sql, values } => client.execute(name, sql, values),

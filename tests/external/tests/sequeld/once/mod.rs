@@ -50,7 +50,7 @@ fn run(servers: &Servers, file: &str) -> Result<()> {
     for (number, (title, messages)) in cases(file).enumerate() {
         let (client, path) = (log.client(servers, 0)?, format!("SET search_path = t{number}"));
         value(&log, &client, &[&format!("CREATE SCHEMA t{number}; {path}; {TABLES}")])?;
-        value(&log, &log.client(servers, 1)?, &["SET sequel.reads = 'sync'", "SELECT"])?;
+        value(&log, &log.client(servers, 1)?, &["SET sequel.reads = 'sync'", "SELECT 1"])?;
         directly(
             servers,
             1,
@@ -125,7 +125,7 @@ fn a_server_with_another_row_stops_alone(kind: Kind) -> Result<()> {
     }
     log.execute(&servers, 0, "UPDATE t SET a = 1")?;
     until("both name the row", || {
-        Ok(status(&servers)?.matches("=(7) is missing, or has other values").count() == 2)
+        Ok(status(&servers)?.matches("(7) is missing, or has other values").count() == 2)
     })?;
     assert_eq!(log.error(&servers, 1, "SELECT 1")?.code().code(), "57P03");
     log.execute(&servers, 0, "INSERT INTO t VALUES (8, 0, 0)")?;

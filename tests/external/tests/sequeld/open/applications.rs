@@ -145,16 +145,9 @@ fn pg_restore_restores_what_pg_dump_has_saved() -> Result<()> {
     run(program("pg_dump")?.args(["-Fc", &source, "-f"]).arg(archive.path()))?;
     let dump = |url: &str| {
         let script = run(program("pg_dump")?.args(["--exclude-schema=sequel", url]))?;
-        // The key of `\restrict` is random. The event triggers and the `now()` of defaults are sequeld's.
-        let is_common = |part: &&str| !part.contains("restrict ") && !part.contains("EVENT TRIGGER");
-        anyhow::Ok(
-            script
-                .split("\n\n")
-                .map(str::trim)
-                .filter(is_common)
-                .collect::<String>()
-                .replace("sequel.now()", "now()"),
-        )
+        // The key of `\restrict` is random. Each table has the triggers of sequeld.
+        let is_common = |part: &&str| !part.contains("restrict ") && !part.contains("sequel_");
+        anyhow::Ok(script.split("\n\n").map(str::trim).filter(is_common).collect::<String>())
     };
     for options in [&[][..], &["--clean", "--single-transaction"], &["--clean", "--jobs=2"]] {
         let mut restore = program("pg_restore")?;

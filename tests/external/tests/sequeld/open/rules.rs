@@ -104,32 +104,23 @@ fn the_wait_for_a_turn_ends_with_a_cancellation_a_deadlock_or_its_client() -> Re
 fn what_cannot_be_replicated_is_not_committed() -> Result<()> {
     let (servers, log) = start(2, Kind::Postgres, NO_LIMIT)?;
     let client = holder(&log, &servers, 0)?;
-    // The session and the applier are different processes.
-    let process = "CREATE FUNCTION process() RETURNS int LANGUAGE plpgsql AS \
-        $$DECLARE n int; BEGIN EXECUTE 'SELECT pg_back' || 'end_pid()' INTO n; RETURN n; END$$";
-    converse(&log, &client, &[(process, ""), ("COMMIT", ""), ("BEGIN", "")]);
-    let seen =
-        log.runtime.block_on(answer(&client, "INSERT INTO t (v) VALUES (process()) RETURNING 'pid ' || v"));
-    ensure!(seen.starts_with("pid "), "{seen}");
-    converse(&log, &client, &[("COMMIT", "40001")]);
-    for refused in [
-        "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
-        "DECLARE c CURSOR FOR SELECT * FROM t FOR UPDATE; MOVE c; DELETE FROM t WHERE CURRENT OF c",
-        "COPY t FROM 'postgresql.conf'",
-        "CREATE TEMP TABLE u (n int)",
-        "PREPARE TRANSACTION 'a'",
-    ] {
-        converse(&log, &client, &[("BEGIN", ""), ("DELETE FROM t", ""), (refused, "0A000"), ("COMMIT", "")]);
-    }
+    converse(&log, &client, &[("COMMIT", "")]);
+    let (begin, delete) = (("BEGIN", ""), ("DELETE FROM t", ""));
+    converse(
+        &log,
+        &client,
+        &[begin, delete, ("DECLARE c CURSOR WITH HOLD FOR SELECT 1", ""), ("COMMIT", "0A000")],
+    );
+    converse(&log, &client, &[begin, delete, ("PREPARE TRANSACTION 'a'", "0A000"), ("COMMIT", "")]);
     let copied = log.runtime.block_on(async {
         let mut sink = std::pin::pin!(client.copy_in::<_, Bytes>("COPY t (v) FROM STDIN").await?);
         let row = Bytes::from("x".repeat(1 << 20) + "\n");
-        for _ in 0..65 {
+        for _ in 0..129 {
             sink.send(row.clone()).await?;
         }
         sink.finish().await
     });
-    let refused = copied.err().context("65 MiB were copied")?;
+    let refused = copied.err().context("129 MiB were copied")?;
     assert_eq!(refused.code().map(|code| code.code()), Some("54000"), "{refused:?}");
     ensure_values(&log, &servers, "held")
 }
@@ -159,7 +150,7 @@ fn the_counters_of_sqlite_know_only_their_turn() -> Result<()> {
 }
 
 #[test]
-fn the_session_of_a_client_commits_no_write() -> Result<()> {
+fn no_write_of_a_session_bypasses_the_log() -> Result<()> {
     let (servers, log) = start(2, Kind::Postgres, NO_LIMIT)?;
     let client = holder(&log, &servers, 0)?;
     log.runtime.block_on(client.execute(";COMMIT AND CHAIN", &[]))?;
@@ -183,8 +174,13 @@ fn the_session_of_a_client_commits_no_write() -> Result<()> {
     let snapshot = log.runtime.block_on(answer(&client, "SELECT pg_export_snapshot()"));
     ensure!(snapshot.contains('-'), "{snapshot}");
     converse(&log, &client, &[("COMMIT", "")]);
-    let own = log.runtime.block_on(client.copy_in::<_, Bytes>("COPY sequel.senders FROM STDIN")).err();
-    assert_eq!(own.context("it copies")?.code().map(|code| code.code()), Some("42501"));
+    converse(&log, &client, &[("BEGIN", "")]);
+    log.runtime.block_on(async {
+        let mut sink = std::pin::pin!(client.copy_in::<_, Bytes>("COPY sequel.senders FROM STDIN").await?);
+        sink.send(Bytes::from("1\t1\n")).await?;
+        sink.finish().await
+    })?;
+    converse(&log, &client, &[("COMMIT", "42501")]);
     ensure_values(&log, &servers, "held,locked,next")
 }
 

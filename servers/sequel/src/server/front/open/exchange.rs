@@ -191,7 +191,7 @@ impl Exchange {
         self.execute_to_end(unit);
     }
 
-    fn rebind(&mut self, unit: &Unit, statement: &Statement) {
+    pub(super) fn rebind(&mut self, unit: &Unit, statement: &Statement) {
         let Some(execution) = &unit.execution else { return };
         let portal = execution.portal();
         let binds =

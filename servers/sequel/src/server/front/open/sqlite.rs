@@ -51,7 +51,10 @@ impl SqliteState {
     /// Whether only the client's own session can give a group SQLite's meaning.
     pub(super) fn needs_steps(&self, group: &Group) -> bool {
         // The end of the write has to reset this pragma.
-        !is_plain(group) || self.pragmas.defers_foreign_keys() && group.is_orderable()
+        let is_deferred = self.pragmas.defers_foreign_keys();
+        let mut settings = group.executed.iter().filter(|bound| bound.statement.kind == Kind::Setting);
+        let sets_timeout = settings.any(|bound| bound.statement.tokens().have(&["statement_timeout"]));
+        !is_plain(group) || (is_deferred || sets_timeout) && group.is_orderable()
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Watch {
     level: usize,
     pub(super) channels: Vec<String>,
     /// Whether the statement has switched the debug messages off, and so may have notified unnoticed.
-    is_muted: bool,
+    pub(super) is_muted: bool,
     /// The result so far, while the client has none of it.
     held: Option<BytesMut>,
 }

@@ -149,6 +149,13 @@ impl Session {
         }
         let is_recorded = self.settings.request.is_some()
             && turn.results.iter().map(Bytes::len).sum::<usize>() <= MAX_NAMED;
+        // The attempt as a read has used up the client's portal.
+        let is_again = execution.writes && execution.message.is_some();
+        let again = is_again.then(|| execution.bound.statement(&self.catalog.clone().unwrap_or_default()));
+        let again = match again.transpose() {
+            Ok(again) => again,
+            Err(error) => return self.refuse(steps, &error),
+        };
         let (reach, mut exchange) = (self.reach(&execution.bound), self.exchange());
         self.prepare_to_yield(&mut exchange, statement.copies_in);
         self.resume(&mut exchange);
@@ -158,7 +165,10 @@ impl Session {
         let definition = self.before_definition(&mut exchange, execution, &reach);
         let write =
             PendingWrite { definition, input: statement.copies_in.then_some(0), ..PendingWrite::default() };
-        exchange.bind_unit(&steps.units[0]);
+        match &again {
+            Some(statement) => exchange.rebind(&steps.units[0], statement),
+            None => exchange.bind_unit(&steps.units[0]),
+        }
         // The other servers execute all of a definition. SQLite has not written until the last row is fetched.
         if write.definition.is_some() || self.dialect == Dialect::Sqlite {
             exchange.execute_to_end(&steps.units[0]);
@@ -201,9 +211,14 @@ impl Session {
             other => other == Some(Ok(true)),
         };
         steps.units.pop_front();
+        let is_silent = exchange.watch.is_some() && self.reach(&bound).is_silent_write();
         if let Some(turn) = &mut self.open.turn {
             // Every server executes a definition, and so sends its notifications.
             let watch = exchange.watch.take().filter(|_| !is_redefined);
+            // Code that hides the debug messages hides its channels too.
+            if watch.as_ref().is_some_and(|watch| watch.is_muted || is_silent) {
+                turn.channels.extend(self.catalog.iter().flat_map(|catalog| catalog.channels.clone()));
+            }
             turn.channels.extend(watch.into_iter().flat_map(|watch| watch.channels));
             turn.results.extend(exchange.result.map(BytesMut::freeze));
         }

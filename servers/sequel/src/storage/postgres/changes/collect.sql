@@ -77,7 +77,8 @@ BEGIN
 END $$;
 
 -- Takes the rows that were captured so far, and the positions of sequences. What a later change has undone cancels out. The old and the new
--- version of a row follow each other, unless a comma in a value hides the key.
+-- version of a row follow each other, unless a comma in a value hides the key. Mere insertions keep their order, which the commands of their
+-- triggers reveal.
 CREATE OR REPLACE FUNCTION sequel.take_rows() RETURNS TABLE (kind "char", body text, count bigint) LANGUAGE plpgsql AS $$
 DECLARE
     own xid8 := pg_current_xact_id();
@@ -96,13 +97,20 @@ BEGIN
         RAISE insufficient_privilege USING MESSAGE = format('sequeld cannot replicate writes to %s', unknown),
             HINT = 'The table has to be created through sequeld, and the role of sequeld has to be a member of its owner.';
     END IF;
-    FOR changed IN SELECT relation, bool_or(old IS NULL AND new IS NULL) AS is_truncated FROM sequel.changed_rows WHERE turn = own GROUP BY 1 LOOP
+    FOR changed IN SELECT relation, bool_or(old IS NULL AND new IS NULL) AS is_truncated, bool_or(old IS NOT NULL) AS has_old
+            FROM sequel.changed_rows WHERE turn = own GROUP BY 1 LOOP
         IF changed.is_truncated OR NOT EXISTS (SELECT FROM pg_class WHERE oid = changed.relation AND relpersistence <> 't') THEN
             DELETE FROM sequel.changed_rows WHERE turn = own AND relation = changed.relation;
             RETURN QUERY SELECT pieces.* FROM pg_class c, sequel.whole(c.oid) pieces WHERE c.oid = changed.relation AND c.relpersistence <> 't';
             CONTINUE;
         END IF;
         layout := sequel.layout(changed.relation);
+        IF NOT changed.has_old THEN
+            RETURN QUERY SELECT 't'::"char", layout, 0::bigint UNION ALL (SELECT 'r', new, 1::bigint FROM sequel.changed_rows
+                WHERE turn = own AND relation = changed.relation ORDER BY cmin::text::bigint);
+            DELETE FROM sequel.changed_rows WHERE turn = own AND relation = changed.relation;
+            CONTINUE;
+        END IF;
         key := layout::jsonb -> 'key';
         RETURN QUERY WITH taken AS (DELETE FROM sequel.changed_rows WHERE turn = own AND relation = changed.relation RETURNING old, new)
             SELECT 't'::"char", layout, 0::bigint UNION ALL (
