@@ -16,6 +16,7 @@ import statistics
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from runs import choose_programs, count, new_parser, scratch
@@ -30,6 +31,8 @@ SCRIPTS = {
 # Its transactions are held open. It runs with pgbench's default protocol, at scale 1.
 DEFAULT_SCRIPT = "tpcb-like"
 DEFAULT_SCRIPT_CLIENTS = 8
+# The updates, with the clients spread over three servers on consecutive ports.
+SPREAD = "update at all three"
 TABLE = (
     "CREATE TABLE rows (id int PRIMARY KEY, n int)",
     f"INSERT INTO rows SELECT i, 0 FROM generate_series(1, {ROWS}) i ORDER BY i",
@@ -155,9 +158,17 @@ def pgbench(port: int, database: str, *options: str | Path) -> str:
 def load_options(name: str, arguments: argparse.Namespace, data: str) -> list[str | Path]:
     if name == DEFAULT_SCRIPT:
         return ["-c", str(DEFAULT_SCRIPT_CLIENTS)]
+    name, clients = ("update", max(arguments.clients // 3, 1)) if name == SPREAD else (name, arguments.clients)
     script = Path(data) / f"{name}.sql"
     script.write_text(SCRIPTS[name])
-    return ["-n", "-f", script, "-M", arguments.mode, "-c", str(arguments.clients)]
+    return ["-n", "-f", script, "-M", arguments.mode, "-c", str(clients)]
+
+
+def rate(name: str, port: int, database: str, options: list[str | Path]) -> float:
+    ports = range(port, port + (3 if name == SPREAD else 1))
+    with ThreadPoolExecutor(len(ports)) as pool:
+        outputs = pool.map(lambda own: pgbench(own, database, *options), ports)
+    return sum(float(output.split("tps = ")[1].split()[0]) for output in outputs)
 
 
 def compare(part: str, sides: dict[str, tuple[int, str]], names: list[str], arguments: argparse.Namespace, data: str) -> None:
@@ -166,10 +177,10 @@ def compare(part: str, sides: dict[str, tuple[int, str]], names: list[str], argu
         options = [*load_options(name, arguments, data), "-j", "2", "-T", str(arguments.seconds)]
         ratios = []
         for _ in range(arguments.rounds):
-            rates = {side: float(pgbench(*place, *options).split("tps = ")[1].split()[0]) for side, place in sides.items()}
+            rates = {side: rate(name, *place, options) for side, place in sides.items()}
             ours, other = rates.values()
             ratios.append(ours / other)
-            print(json.dumps({"part": part, "what": name} | {side: round(rate) for side, rate in rates.items()}), flush=True)
+            print(json.dumps({"part": part, "what": name} | {side: round(own) for side, own in rates.items()}), flush=True)
         mode = "simple" if name == DEFAULT_SCRIPT else arguments.mode
         print(json.dumps({"part": part, "what": name, "mode": mode, "ratio": round(statistics.median(ratios), 2)}), flush=True)
 
@@ -201,7 +212,8 @@ def two_builds(arguments: argparse.Namespace, data: str) -> None:
         sides = {"sequeld": (26911, "after"), "before": (26921, "before")}
         for port, database in sides.values():
             sql(port, database, *TABLE)
-        compare("two builds", sides, ["update", "read"], arguments, data)
+            pgbench(port, database, "-i")
+        compare("two builds", sides, ["update", SPREAD, DEFAULT_SCRIPT, "read"], arguments, data)
 
 
 def three_servers(arguments: argparse.Namespace, data: str) -> None:

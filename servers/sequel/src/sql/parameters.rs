@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn described_types_hold_and_user_types_go_by_name() {
-        let catalog = Catalog::of(r#"[[], {"20000": "public.state"}]"#).expect("a catalog");
+        let catalog = Catalog::of(r#"[[], {"20000": "public.state"}, []]"#).expect("a catalog");
         let written = Statement {
             sql: "SELECT $1, $2, $3, $4, '$3'".to_owned(),
             types: vec![20],

@@ -102,7 +102,7 @@ mod tests {
             ("write", "t", "SELECT caller() FROM next"),
         ]
         .map(|(usage, name, text)| json!({"runs_on": usage, "name": name, "text": text}));
-        let json = json!([sources, {}]).to_string();
+        let json = json!([sources, {}, []]).to_string();
         let (catalog, none) = (Catalog::of(&json).expect("sources"), Locking::default());
         let (advisory, rows) = (Locking { is_advisory: true, ..none }, Locking { locks_rows: true, ..none });
         for (sql, expected) in [

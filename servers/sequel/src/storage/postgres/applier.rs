@@ -61,6 +61,8 @@ pub struct Applier {
     /// Whether each request of the transaction has a savepoint.
     savepoints: bool,
     writes: writes::Writes,
+    /// The settings for applying rows, while the session has them.
+    applying: Option<Vec<(String, String)>>,
     /// How often the sessions of clients had changed definitions when this one last looked.
     sessions_edition: u64,
 }
@@ -88,6 +90,7 @@ impl Applier {
             durable: false,
             savepoints: true,
             writes: writes::Writes::default(),
+            applying: None,
             sessions_edition: 0,
         }
     }
@@ -162,7 +165,7 @@ impl Applier {
     }
 
     fn begin_session(&mut self, link: Link) {
-        self.process = link.process();
+        (self.process, self.applying) = (link.process(), None);
         self.cancel.send_replace(link.cancel.clone());
         (self.link, self.prepared, self.history) = (Some(link), Prepared::default(), History::default());
     }
@@ -197,7 +200,7 @@ impl Applier {
                 _ => self.execute(pipeline, request, *moment, *wanted),
             },
             Step::Undo => {
-                self.writes.settings = None;
+                (self.writes.settings, self.applying) = (None, None);
                 pipeline.execute("undo", &[], Capture::Nothing);
                 pipeline.execute("release", &[], Capture::Nothing);
                 self.replan(pipeline);
@@ -233,6 +236,7 @@ impl Applier {
                 pipeline.execute("commit", &[], Capture::Nothing);
             }
             Step::Rollback => {
+                self.applying = None;
                 pipeline.execute("rollback", &[], Capture::Nothing);
                 pipeline.execute("redefined", &[Some("t")], Capture::Rows);
                 self.replan(pipeline);

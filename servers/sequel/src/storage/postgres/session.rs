@@ -28,6 +28,10 @@ const OWN: &[(&str, &str)] = &[
     ("keep draws", "SELECT sequel.set_sequences(sequel.drawn(true))"),
     ("account", "SELECT sequel.account()"),
     ("admit", "SELECT sequel.admit($1, $2, $3)"),
+    (
+        "keep settings",
+        "SELECT pg_catalog.set_config(name, value, false) FROM unnest($1::text[], $2::text[]) own (name, value)",
+    ),
     ("collect", COLLECT),
     ("attach", "SELECT sequel.attach(NULL)"),
     ("context", "SELECT sequel.context($1, $2, $3, $4)"),

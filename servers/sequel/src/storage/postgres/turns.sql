@@ -16,7 +16,7 @@ BEGIN
         END IF;
     END IF;
     -- A rollback may have undone definitions, which the counts still include.
-    PERFORM sequel.check_accounted(false) WHERE pg_catalog.current_setting('sequel.accounted', true) <> '';
+    IF pg_catalog.current_setting('sequel.accounted', true) <> '' THEN PERFORM sequel.check_accounted(false); END IF;
     PERFORM sequel.account();
 END $$;
 

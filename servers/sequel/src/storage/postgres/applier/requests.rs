@@ -48,11 +48,18 @@ impl Applier {
         // Only such a transaction can make deferrable constraints that are not known yet.
         let has_deferred = self.deferred || self.history.began_fresh();
         let seed = seed_text(moment.seed);
-        pipeline.execute(
-            "request",
-            &[Some(&time), Some(&seed), Some(&names), Some(&values)],
-            Capture::Nothing,
-        );
+        // PostgreSQL discards all plans when the replication role changes, so it stays from one write to the next.
+        let has_only_rows = is_changes && !request.needs_own_transaction();
+        if !has_only_rows || self.applying.as_ref() != Some(&request.settings) {
+            pipeline.execute(
+                "request",
+                &[Some(&time), Some(&seed), Some(&names), Some(&values)],
+                Capture::Nothing,
+            );
+            self.applying = has_only_rows.then(|| request.settings.clone());
+            has_only_rows
+                .then(|| pipeline.execute("keep settings", &[Some(&names), Some(&values)], Capture::Nothing));
+        }
         // A script has a transaction of its own, in which all constraints have their initial mode.
         if has_deferred && script.is_none() {
             pipeline.execute("defer", &[], Capture::Nothing);

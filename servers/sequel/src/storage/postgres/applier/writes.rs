@@ -51,6 +51,7 @@ impl Applier {
             return;
         }
         self.history.execute(request, position);
+        self.applying = None;
         pipeline.execute("savepoint", &[], Capture::Nothing);
         if self.writes.settings.as_ref() != Some(&request.settings) {
             let own = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));

@@ -3,9 +3,15 @@
 -- The numbers of rows that this session has written to catalogs, also if that was rolled back: to those that sequel.recent_definitions()
 -- reads, to the others, and to those of large objects. PostgreSQL resets them only between transactions.
 CREATE OR REPLACE FUNCTION sequel.writes_to(relations regclass[]) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    total bigint := 0;
+    r oid;
 BEGIN
-    RETURN (SELECT coalesce(pg_catalog.sum(pg_catalog.pg_stat_get_xact_tuples_inserted(r) + pg_catalog.pg_stat_get_xact_tuples_updated(r)
-        + pg_catalog.pg_stat_get_xact_tuples_deleted(r)), 0) FROM pg_catalog.unnest(relations) r);
+    FOREACH r IN ARRAY relations LOOP
+        total := total + pg_catalog.pg_stat_get_xact_tuples_inserted(r) + pg_catalog.pg_stat_get_xact_tuples_updated(r)
+            + pg_catalog.pg_stat_get_xact_tuples_deleted(r);
+    END LOOP;
+    RETURN total;
 END $$;
 CREATE OR REPLACE FUNCTION sequel.catalog_writes() RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
@@ -147,7 +153,7 @@ END $$;
 
 -- All pieces. Bytes are not converted to the client's encoding.
 CREATE OR REPLACE FUNCTION sequel.collect() RETURNS TABLE (kind "char", body bytea, count bigint, hash bigint) LANGUAGE plpgsql
-    $PINNED SET role = 'none' SET enable_seqscan = off SET jit = off AS $$
+    $PINNED SET role = 'none' SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
     PERFORM sequel.check_accounted(true);
     RETURN QUERY WITH taken AS (DELETE FROM sequel.journal j WHERE turn = pg_current_xact_id() RETURNING j.*)
