@@ -109,6 +109,8 @@ fn databases_execute_one_order_of_requests_whatever_happens_to_them() {
         total.acknowledged > 100 * GROUPS
             && total.repeated > 0
             && total.kills > GROUPS
+            && total.holder_kills > GROUPS / 2
+            && total.cancelled > GROUPS
             && total.crashes > GROUPS
             && total.lost > 0
             && total.divergences > GROUPS

@@ -237,7 +237,7 @@ impl Core {
             Input::ProposalRefused(reason) => self.applier.proposal_refused(now, &reason, &mut outputs),
             Input::Fill { ticket, changes, is_open } => self.applier.fill(ticket, *changes, is_open),
             Input::Committed(ticket) => {
-                self.applier.session_committed(now, ticket, &mut self.sequencer, &mut outputs)
+                self.applier.session_committed(now, ticket, &mut self.sequencer, &mut outputs);
             }
             Input::Stalled(position) => self.applier.stalled(position, &mut self.sequencer, &mut outputs),
             Input::OlderServers(exist) => self.applier.has_older_servers = exist,

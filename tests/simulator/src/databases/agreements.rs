@@ -1,6 +1,7 @@
 //! Coordination outside the log: ballots on failed requests, and holds for removing a batch.
 
 use quorumkv_sequel::core::ballot::{BallotSubject, Tally, Voter};
+use quorumkv_sequel::core::turn::Decision;
 use quorumkv_sequel::core::{Hold, Input};
 
 use super::servers::Server;
@@ -66,7 +67,9 @@ impl World {
         let is_held = |server: &Server| {
             server.process.as_ref().is_some_and(|process| process.core.held() == Some(hold))
         };
-        if self.servers.iter().all(is_held) && !self.log.records.contains_key(&hold.position) {
+        let is_committed = self.log.records.contains_key(&hold.position)
+            || matches!(self.log.decisions.get(&hold.position), Some(Decision::Commit(_)));
+        if self.servers.iter().all(is_held) && !is_committed {
             self.note(|| format!("the batch at {} is skipped", hold.position));
             self.log.remove_batch(hold.position);
             self.history.taken_out.insert(hold.position);

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use quorumkv_sequel::core::request::{Request, Work};
-use quorumkv_sequel::core::{Answer, Input, Reply, Ticket};
+use quorumkv_sequel::core::{Answer, Done, Input, Outcome, Reply, Ticket};
 use quorumkv_sequel::sql::Statement;
 
+use super::changes::inspect;
 use super::content::COUNTERS;
+use super::database::FAULT;
 use super::servers::Scope;
-use super::world::{Event, World};
+use super::world::{Aim, Event, World};
 
 /// How long a client waits before it tries another server.
 const ANSWER_TIMEOUT: u64 = 1_500_000;
@@ -135,16 +137,26 @@ impl World {
             }
             Operation::Write { sql, name, .. } => {
                 let statement = Statement { sql: sql.clone(), ..Statement::default() };
-                let work = Work::Statements(vec![statement]);
+                let work = if self.rng.u32(0..4) < self.older_share {
+                    Work::Statements(vec![statement])
+                } else {
+                    Work::Write { statements: vec![statement], definitions: 0 }
+                };
                 Request { name: name.clone(), work, ..Request::default() }
             }
         };
         process.asked += 1;
         let ticket = process.asked;
-        let is_turn = matches!(call.operation, Operation::Transaction { .. });
+        let may_leave = matches!(request.work, Work::Turn(_) | Work::Write { .. });
         process.calls.insert(ticket, call);
+        let is_aimed_at = self.aim == Aim::CrashBeforeTurn && matches!(request.work, Work::Turn(_));
         self.feed_core(id, Input::Order(ticket, request));
-        if is_turn && self.rng.u32(0..15) == 0 {
+        if is_aimed_at && !self.healed && self.rng.u32(0..8) == 0 {
+            self.servers[id].database.sync();
+            self.crash_database(id);
+            (self.servers[id].database.is_up, self.servers[id].full_until) = (true, self.now + 50_000);
+        }
+        if may_leave && self.rng.u32(0..15) == 0 {
             // The client leaves, at any step.
             let (delay, scope) = (self.rng.u64(0..30_000), Scope::Process(self.servers[id].incarnation));
             self.schedule(delay, Event::Tell(id, scope, Box::new(Input::Withdraw(ticket))));
@@ -164,6 +176,27 @@ impl World {
         self.summary.reads += 1;
     }
 
+    /// Notes what an input tells the core about a write: that it is cancelled in time, or that it is too late.
+    pub(super) fn observe_input(&mut self, id: usize, input: &Input) {
+        match input {
+            Input::Withdraw(ticket) => {
+                let call = self.servers[id].process.as_ref().and_then(|process| process.calls.get(ticket));
+                if let Some(&Call { operation: Operation::Write { id, name: None, .. }, .. }) = call
+                    && !self.history.collected.contains(&id)
+                {
+                    self.history.refused(id);
+                    self.summary.cancelled += 1;
+                }
+            }
+            Input::Ran(Outcome { results, failure: None, .. }) => {
+                if let Some(Done::Collected(collected)) = results.last() {
+                    self.history.collected.extend(inspect(&collected.request).0);
+                }
+            }
+            _ => {}
+        }
+    }
+
     /// The core answers.
     pub(super) fn answer(&mut self, id: usize, ticket: Ticket, answer: &Answer) {
         let process = self.servers[id].process.as_mut().expect("it runs");
@@ -171,6 +204,9 @@ impl World {
         match (&call.operation, answer) {
             (&Operation::ReadLatest(seen), Answer::Reply(_)) if self.servers[id].can_be_read() => {
                 self.observe(id, seen);
+            }
+            (Operation::Write { id: request, name, .. }, Answer::Reply(reply)) if reply.frames == [FAULT] => {
+                name.is_none().then(|| self.history.refused(*request));
             }
             (Operation::Write { id: request, .. }, Answer::Reply(reply)) => {
                 self.history.acknowledged(*request, reply);
@@ -188,12 +224,7 @@ impl World {
                     self.summary.turns += 1;
                 }
                 Answer::Unknown(_) if commits => {}
-                _ => {
-                    if let Answer::Reply(reply) = answer {
-                        self.history.commit_failed(first, reply);
-                    }
-                    (first..first + writes).for_each(|write| self.history.refused(write));
-                }
+                _ => (first..first + writes).for_each(|write| self.history.refused(write)),
             },
             _ => {}
         }

@@ -23,6 +23,8 @@ pub(super) struct Ran {
 pub(super) struct Changes {
     pub(super) ran: Vec<Ran>,
     pub(super) added: Vec<(usize, i64)>,
+    /// Results of requests that clients have named.
+    pub(super) named: Vec<Named>,
     pub(super) noted: Option<CommitMetadata>,
 }
 
@@ -31,8 +33,6 @@ pub(super) struct Changes {
 pub(super) struct CommitMetadata {
     pub(super) progress: Progress,
     pub(super) sequence: i64,
-    /// Results of requests that clients have named.
-    pub(super) named: Vec<Named>,
 }
 
 /// The content that is the same in all databases at the same position.
@@ -80,13 +80,13 @@ impl Content {
         for &(counter, amount) in &changes.added {
             self.counters[counter] += amount;
         }
-        if let Some(CommitMetadata { progress, sequence, named }) = &changes.noted {
+        if let Some(CommitMetadata { progress, sequence }) = &changes.noted {
             self.progress.position = progress.position;
             self.progress.time = progress.time;
             self.progress.senders.extend(&progress.senders);
             self.sequence = *sequence;
-            for Named { name, position, reply } in named {
-                self.digest.1 = mixed(self.digest.1, (name, position, reply.failed, &reply.frames));
+            for Named { name, position, reply } in &changes.named {
+                self.digest.1 ^= mixed(0, (name, position, reply.failed, &reply.frames));
                 let before = self.names.insert(name.clone(), reply.clone());
                 assert!(before.is_none(), "{name} has two results");
             }

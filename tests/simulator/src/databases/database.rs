@@ -5,14 +5,18 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
 use quorumkv_sequel::core::request::{Request, Work};
-use quorumkv_sequel::core::{ANYWHERE, Done, Failure, Moment, Outcome, Reply, Step};
+use quorumkv_sequel::core::{ANYWHERE, Done, Failure, Moment, Outcome, Progress, Reply, Step};
 use quorumkv_sequel::sql::Statement;
 use quorumkv_sequel::wire::command_complete;
 
+use super::changes;
 use super::content::{Changes, CommitMetadata, Content, Ran};
 
 /// How far a sequence may jump ahead in a crash, as PostgreSQL's do.
 const JUMP: i64 = 32;
+
+/// The text of every error that is a database's own.
+pub(super) const FAULT: &str = "something is wrong here";
 
 /// A fault that hits some steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,6 +65,8 @@ struct Transaction {
     savepoints: bool,
     /// Whether it has locked out the sessions of turns.
     has_evicted: bool,
+    /// Whether it executes the writes of this server's turn.
+    executes: bool,
 }
 
 impl Database {
@@ -97,10 +103,21 @@ impl Database {
         self.session == Some(id)
     }
 
+    /// Whether the sequence has its committed value.
+    pub(super) const fn is_restored(&self) -> bool {
+        self.sequence == self.content.sequence
+    }
+
     /// That session draws a number.
     pub(super) const fn draw(&mut self) -> i64 {
         self.sequence += 1;
         self.sequence
+    }
+
+    /// That session commits.
+    pub(super) fn commit_session(&mut self, mut changes: Changes, progress: Progress) -> Changes {
+        (self.session, changes.noted) = (None, Some(CommitMetadata { progress, sequence: self.sequence }));
+        self.commit(Transaction { changes, ..Transaction::default() })
     }
 
     /// That session rolls back.
@@ -141,11 +158,13 @@ impl Database {
         self.content.apply(&changes);
         self.unsynced.push_back(changes.clone());
         if durable {
-            for changes in self.unsynced.drain(..) {
-                self.synced.apply(&changes);
-            }
+            self.sync();
         }
         changes
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.unsynced.drain(..).for_each(|changes| self.synced.apply(&changes));
     }
 
     /// Executes steps up to the first that fails. `committed` receives the changes of each commit.
@@ -170,7 +189,10 @@ impl Database {
                 }
                 Some(Mishap::Error(at, code)) if at == index && step != Step::Rollback => {
                     match &mut self.transaction {
-                        Some(transaction) if step != Step::Commit => transaction.failed = true,
+                        Some(transaction) if step != Step::Commit => {
+                            (transaction.failed, transaction.savepoint) =
+                                (true, transaction.changes.added.len());
+                        }
                         transaction => *transaction = None,
                     }
                     Some(error(code))
@@ -196,13 +218,18 @@ impl Database {
         results: &mut Vec<Done>,
         committed: &mut impl FnMut(&Content, &Changes),
     ) -> Result<(), Failure> {
-        if let Step::Begin { durable, restore, savepoints } = step {
+        if let Step::Begin { durable, restore, evicts, executes, savepoints } = step {
             assert!(self.transaction.is_none(), "a transaction begins within another");
-            if restore {
-                (self.sequence, self.session) = (self.content.sequence, None);
-            }
+            let has_evicted = evicts.is_some();
             self.transaction =
-                Some(Transaction { durable, savepoints, has_evicted: restore, ..Transaction::default() });
+                Some(Transaction { durable, savepoints, has_evicted, executes, ..Transaction::default() });
+            if let Some(previous) = evicts {
+                self.session = None;
+                self.lock_position(previous, rng, committed)?;
+            }
+            if restore {
+                self.sequence = self.content.sequence;
+            }
             return Ok(());
         }
         if step == Step::Rollback {
@@ -215,34 +242,18 @@ impl Database {
             Step::Recall { name, .. } => {
                 results.push(Done::Recalled(self.content.names.get(&name).cloned()));
             }
-            Step::SetBack(_) => self.sequence = self.content.sequence,
+            Step::KeepDraws => {}
+            Step::Collect { named, for_older_servers } => {
+                let collected =
+                    changes::collect(&transaction.changes, &named, self.sequence, for_older_servers);
+                results.push(Done::Collected(Box::new(collected)));
+            }
             Step::Execute { request, moment, .. } if request_id(&request).is_none() => {
-                let mut frames = Vec::new();
-                for statement in request.statements() {
-                    let ran = execute(
-                        statement,
-                        moment,
-                        &self.deviations,
-                        &self.content,
-                        &mut self.sequence,
-                        transaction,
-                    );
-                    let mut out = BytesMut::new();
-                    command_complete(&mut out, &tag(ran.id, true, ran.value));
-                    frames.push(out.freeze());
-                }
-                results.push(Done::Executed(Reply { failed: false, frames }));
+                let reply = changes::apply(&request, moment, &mut transaction.changes, &mut self.sequence);
+                results.push(Done::Executed(reply));
             }
             Step::Execute { request, moment, wanted } => {
-                transaction.savepoint = transaction.changes.added.len();
-                let ran = execute(
-                    &request.statements()[0],
-                    moment,
-                    &self.deviations,
-                    &self.content,
-                    &mut self.sequence,
-                    transaction,
-                );
+                let ran = self.execute(&request.statements()[0], moment, rng);
                 let text = if ran.failed { "duplicate key".to_owned() } else { ran.value.to_string() };
                 let mut frames = if wanted || ran.failed { vec![Bytes::from(text)] } else { Vec::new() };
                 if !ran.failed {
@@ -267,16 +278,9 @@ impl Database {
             }
             Step::Finish { previous, progress, named } => {
                 let sequence = self.sequence;
-                transaction.changes.noted = Some(CommitMetadata { progress, sequence, named });
-                // The orphan has locked the row, so this waits for it to end.
-                let commits = rng.bool();
-                if let Some(changes) = self.end_orphan(commits) {
-                    committed(&self.content, &changes);
-                }
-                if previous != ANYWHERE && previous != self.content.progress.position {
-                    self.transaction = None;
-                    return Err(Failure::Misplaced);
-                }
+                transaction.changes.named.extend(named);
+                transaction.changes.noted = Some(CommitMetadata { progress, sequence });
+                self.lock_position(previous, rng, committed)?;
             }
             Step::Commit => {
                 let transaction = self.transaction.take().expect("there is one");
@@ -287,57 +291,72 @@ impl Database {
         }
         Ok(())
     }
+
+    /// Waits for an orphan, which has locked the position, and then checks that.
+    fn lock_position(
+        &mut self,
+        previous: u64,
+        rng: &mut Rng,
+        committed: &mut impl FnMut(&Content, &Changes),
+    ) -> Result<(), Failure> {
+        if let Some(changes) = self.end_orphan(rng.bool()) {
+            committed(&self.content, &changes);
+        }
+        if previous != ANYWHERE && previous != self.content.progress.position {
+            self.transaction = None;
+            return Err(Failure::Misplaced);
+        }
+        Ok(())
+    }
+
+    /// Executes `insert ID`, `add ID COUNTER AMOUNT` or `fail ID`.
+    fn execute(&mut self, statement: &Statement, mut moment: Moment, rng: &mut Rng) -> Ran {
+        let transaction = self.transaction.as_mut().expect("there is a transaction");
+        transaction.savepoint = transaction.changes.added.len();
+        let mut words = statement.sql.split(' ');
+        let verb = words.next().expect("there is a verb");
+        let mut next = || words.next().and_then(|word| word.parse::<i64>().ok());
+        let id = next().and_then(|id| u64::try_from(id).ok()).expect("there is an id");
+        let mut value = if verb == "add" {
+            let counter =
+                next().and_then(|counter| usize::try_from(counter).ok()).expect("there is a counter");
+            let amount = next().expect("there is an amount");
+            transaction.changes.added.push((counter, if self.deviations.contains(&id) { 0 } else { amount }));
+            let added = transaction.changes.added.iter().filter(|(added, _)| *added == counter);
+            self.content.counters[counter] + added.map(|(_, amount)| amount).sum::<i64>()
+        } else {
+            self.sequence += 1;
+            self.sequence
+        };
+        if transaction.executes {
+            // No other execution would have this result.
+            (value, moment.seed) = (value + (rng.i64(1..1_000) << 32), 0);
+        }
+        let failed = verb == "fail";
+        if failed {
+            // Its earlier changes are rolled back, except for the sequence.
+            transaction.changes.added.push((0, 1));
+            transaction.failed = true;
+        }
+        let ran = Ran { id, moment, value, failed };
+        transaction.changes.ran.push(ran);
+        ran
+    }
 }
 
 fn error(code: &str) -> Failure {
-    let message = "something is wrong here".to_owned();
+    let message = FAULT.to_owned();
     let reply = Reply { failed: true, frames: vec![Bytes::from(message.clone())] };
     Failure::Error { code: code.to_owned(), message, reply }
 }
 
 /// The command tag of a write.
-pub(super) fn tag(id: u64, has_row: bool, value: i64) -> String {
+fn tag(id: u64, has_row: bool, value: i64) -> String {
     format!("ROWS {id} {} {value}", u8::from(has_row))
 }
 
 /// The number of a write that a client has sent in one message.
 pub(super) fn request_id(request: &Request) -> Option<u64> {
-    let Work::Statements(statements) = &request.work else { return None };
+    let (Work::Statements(statements) | Work::Write { statements, .. }) = &request.work else { return None };
     Some(statements[0].sql.split(' ').nth(1).and_then(|id| id.parse().ok()).expect("there is an id"))
-}
-
-/// Executes `insert ID`, `add ID COUNTER AMOUNT`, `set ID SEQUENCE` or `fail ID`.
-fn execute(
-    statement: &Statement,
-    moment: Moment,
-    deviations: &BTreeSet<u64>,
-    content: &Content,
-    sequence: &mut i64,
-    transaction: &mut Transaction,
-) -> Ran {
-    let mut words = statement.sql.split(' ');
-    let verb = words.next().expect("there is a verb");
-    let mut next = || words.next().and_then(|word| word.parse::<i64>().ok());
-    let id = next().and_then(|id| u64::try_from(id).ok()).expect("there is an id");
-    let (mut value, mut failed) = (0, false);
-    if verb == "add" {
-        let counter = next().and_then(|counter| usize::try_from(counter).ok()).expect("there is a counter");
-        let amount = next().expect("there is an amount");
-        transaction.changes.added.push((counter, if deviations.contains(&id) { 0 } else { amount }));
-        let added = transaction.changes.added.iter().filter(|(added, _)| *added == counter);
-        value = content.counters[counter] + added.map(|(_, amount)| amount).sum::<i64>();
-    } else if verb == "set" {
-        *sequence = next().expect("there is a value");
-    } else {
-        *sequence += 1;
-        value += *sequence;
-    }
-    if verb == "fail" {
-        // Its earlier changes are rolled back, except for the sequence.
-        transaction.changes.added.push((0, 1));
-        (transaction.failed, failed) = (true, true);
-    }
-    let ran = Ran { id, moment, value, failed };
-    transaction.changes.ran.push(ran);
-    ran
 }

@@ -16,8 +16,10 @@ pub(super) struct History {
     pub(super) granted: BTreeSet<u64>,
     /// The results of the writes of open transactions, as their clients have seen them.
     pub(super) shown: BTreeMap<u64, i64>,
-    /// The transactions with a write whose result cannot be reproduced.
-    pub(super) nondeterministic: BTreeSet<u64>,
+    /// The last number that the session of the turn at each position has drawn.
+    pub(super) drawn: BTreeMap<u64, i64>,
+    /// The writes whose changes a server has collected, after which they cannot be cancelled.
+    pub(super) collected: BTreeSet<u64>,
     /// The positions of batches that an operator has removed.
     pub(super) taken_out: BTreeSet<u64>,
     /// After the last request that any client has seen the effect of.
@@ -69,15 +71,6 @@ impl History {
             .unwrap_or_else(|| panic!("write {id} of a transaction is acknowledged, and was not executed"));
         self.seen = self.seen.max(ran.moment.position + 1);
         self.acknowledged.insert(id);
-    }
-
-    /// Checks the error with which the commit of an open transaction has failed.
-    pub(super) fn commit_failed(&self, id: u64, reply: &Reply) {
-        let is_blamed = String::from_utf8_lossy(&reply.frames.concat()).contains("had another result");
-        assert!(
-            !is_blamed || self.nondeterministic.contains(&id),
-            "transaction {id} is deterministic, and its results are not reproduced"
-        );
     }
 
     /// A client was told that its request was executed.

@@ -2,12 +2,14 @@
 //!
 //! Each server is the real core of `sequeld`; ZooKeeper's log and the databases are models. Connections break
 //! while requests are being ordered, databases lose unsynced commits, and servers are killed in the middle of
-//! a transaction. Clients hold transactions open, and pause in them. Some databases temporarily produce
+//! a turn, at each of its steps. A write has another result each time that it is executed. Clients cancel writes, hold
+//! transactions open, and pause in them. Some databases temporarily lack rows, or give the writes that 0.3.0 has ordered
 //! different outcomes. The guarantees are checked throughout: all databases are equal at equal positions,
 //! acknowledged writes are present exactly once, rejected writes are absent, each server's reads are
 //! monotonic, and synced reads are linearizable.
 
 mod agreements;
+mod changes;
 mod clients;
 mod content;
 mod database;
@@ -43,6 +45,10 @@ pub struct Summary {
     pub commits: u64,
     /// Servers that were killed.
     pub kills: u64,
+    /// Those among them that were killed at a step of their own turn.
+    pub holder_kills: u64,
+    /// Writes that were cancelled before they were proposed.
+    pub cancelled: u64,
     /// Databases that have crashed.
     pub crashes: u64,
     /// Commits that were lost in crashes.
@@ -53,7 +59,7 @@ pub struct Summary {
     pub deleted: u64,
     /// Batches that an operator has removed.
     pub taken_out: u64,
-    /// Times that a server has stopped at a write with a different outcome from the recorded one.
+    /// Times that a server has stopped at a write that does not fit its database.
     pub divergences: u64,
     /// The last output of the random source, which identifies the whole run.
     pub fingerprint: u64,
@@ -68,6 +74,8 @@ simulation!(
     reads,
     commits,
     kills,
+    holder_kills,
+    cancelled,
     crashes,
     lost,
     cuts,
@@ -81,7 +89,7 @@ impl fmt::Display for Summary {
         write!(
             f,
             "{} requests acknowledged, {} sent again by name, {} open transactions committed, {} turns aborted, \
-             {} reads, {} transactions, {} kills, {} databases crashed, \
+             {} reads, {} transactions, {} kills, {} of them in turns, {} writes cancelled, {} databases crashed, \
              {} commits lost in them, {} connections to ZooKeeper lost, {} znodes deleted, {} batches skipped, \
              {} divergences",
             self.acknowledged,
@@ -91,6 +99,8 @@ impl fmt::Display for Summary {
             self.reads,
             self.commits,
             self.kills,
+            self.holder_kills,
+            self.cancelled,
             self.crashes,
             self.lost,
             self.cuts,

@@ -76,7 +76,9 @@ impl World {
     pub(super) fn deviations(&self, id: usize, steps: &[Step]) -> BTreeSet<u64> {
         let deviates = self.now < self.servers[id].deviates_until;
         let writes = steps.iter().filter_map(|step| match step {
-            Step::Execute { request, moment, .. } => Some((request_id(request)?, moment.position)),
+            Step::Execute { request, moment, .. } if request.may_be_recorded() => {
+                Some((request_id(request)?, moment.position))
+            }
             _ => None,
         });
         let is_unusual = |&(request, position): &(u64, u64)| {

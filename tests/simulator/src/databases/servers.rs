@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use quorumkv_sequel::core::ballot::Absentees;
 use quorumkv_sequel::core::numbering::{Attempt, Numbering};
+use quorumkv_sequel::core::request::Work;
 use quorumkv_sequel::core::{Core, Failure, Input, Outcome, Output, Step, Ticket};
 
 use super::clients::Call;
 use super::database::{Database, Mishap};
 use super::log::{Node, Session, number};
 use super::numbering::Append;
+use super::turns::Turn;
 use super::world::{Event, World};
 
 /// How long a server waits before it connects to ZooKeeper again, at most.
@@ -46,6 +48,8 @@ pub(super) struct Process {
     is_committing: bool,
     pub(super) calls: BTreeMap<Ticket, Call>,
     pub(super) asked: Ticket,
+    /// The sessions that wait for the permission to commit.
+    pub(super) proposed: BTreeMap<Ticket, Turn>,
     /// Whether the core has yet to learn that the connection is lost.
     misses_loss: bool,
     /// The arrival times of the last create and the last response. A connection preserves their order.
@@ -116,6 +120,7 @@ impl World {
             is_committing: false,
             calls: BTreeMap::new(),
             asked: 0,
+            proposed: BTreeMap::new(),
             misses_loss: false,
             last_create: 0,
             last_answer: 0,
@@ -218,6 +223,7 @@ impl World {
     }
 
     pub(super) fn feed_core(&mut self, id: usize, input: Input) {
+        self.observe_input(id, &input);
         let server = &mut self.servers[id];
         let Some(process) = &mut server.process else { return };
         let now = i64::try_from(self.now).expect("runs are short") + server.ahead;
@@ -231,6 +237,9 @@ impl World {
         if self.is_told && (!outputs.is_empty() || text != "Tick") {
             let outputs: Vec<String> = outputs.iter().map(short).collect();
             self.note(|| format!("{id}: {text} -> {}", outputs.join("; ")));
+        }
+        if !outputs.is_empty() {
+            self.aim_at_holder(id);
         }
         for output in outputs {
             self.dispatch(id, output);
@@ -279,6 +288,12 @@ impl World {
                 self.call(id, delay, |session| Event::Explain(session, position));
             }
             Output::Grant(ticket, grant) => self.granted(id, ticket, grant),
+            Output::Commit(ticket) => {
+                let turn = process.proposed.remove(&ticket).expect("its session waits");
+                // The applier may evict the session first.
+                let delay = if !self.healed && self.rng.u32(0..200) == 0 { delay * 3_000 } else { delay };
+                self.schedule(delay, Event::CommitTurn(Box::new(turn)));
+            }
             Output::ReadDecision(position) => {
                 self.call(id, delay, |session| Event::ReadDecision(session, position));
             }
@@ -376,6 +391,8 @@ impl World {
 
     pub(super) fn open(&mut self, id: usize) {
         self.feed_core(id, Input::Hold(self.hold));
+        let has_older_servers = self.older_share > 0 && self.rng.bool();
+        self.feed_core(id, Input::OlderServers(has_older_servers));
         let connection = self.name();
         let server = &mut self.servers[id];
         let input = if server.database.is_up {
@@ -394,6 +411,13 @@ impl World {
         if self.now < self.servers[id].full_until && !steps.contains(&Step::Rollback) {
             return Some(Mishap::Error(at, "53100"));
         }
+        if let Step::Execute { request, moment, .. } = &steps[at]
+            && matches!(request.work, Work::Changes(_))
+            && moment.position.is_multiple_of(5)
+            && self.now < self.servers[id].deviates_until
+        {
+            return Some(Mishap::Error(at, "23505"));
+        }
         match self.rng.u32(0..600) {
             0 | 1 if !self.healed => Some(Mishap::Crash(at)),
             2 | 3 if !self.healed => Some(Mishap::Cut(at)),
@@ -401,7 +425,7 @@ impl World {
             6 | 7 if !self.healed => Some(Mishap::Unheard),
             8..40 if !self.healed => {
                 let Step::Execute { moment, request, .. } = &steps[at] else { return None };
-                let is_own = request.is_write()
+                let is_own = matches!(request.work, Work::Statements(_))
                     && self.another_has_passed(id, moment.position)
                     && !self.ballots.contains_key(&(moment.position, moment.time));
                 is_own.then_some(Mishap::Error(at, "42501"))

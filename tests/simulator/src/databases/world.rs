@@ -40,6 +40,7 @@ const PUBLISH: u64 = 1_000_000;
 pub(super) enum Event {
     Tick(usize, u64),
     Start(usize),
+    KillHolder(usize, u64),
     Connect(usize, u64),
     Create(Append, Attempt),
     ReadRecord(Session, u64),
@@ -48,6 +49,7 @@ pub(super) enum Event {
     Decide(Session, u64, Decision, Option<Record>),
     Inquire { session: Session, position: u64, sender: u64 },
     Turn(Box<Turn>),
+    CommitTurn(Box<Turn>),
     Look(Session, u64),
     Explain(Session, u64),
     Open(usize, u64),
@@ -62,6 +64,21 @@ pub(super) enum Event {
     Told(Call, bool),
     Publish,
     Fault,
+}
+
+/// A coincidence that some seeds bring about, because random faults seldom do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Aim {
+    None,
+    /// A database crashes just after a turn was ordered, loses nothing but the value of its sequence,
+    /// and fails its next transaction.
+    CrashBeforeTurn,
+    /// Databases deviate most of the time.
+    Deviations,
+    /// All databases are down at first, while the log is empty. No other fault follows.
+    StartsDown,
+    /// The first statement of a session whose server was killed arrives just after the restart.
+    Stragglers,
 }
 
 pub(super) struct World {
@@ -81,6 +98,9 @@ pub(super) struct World {
     pub(super) clients_stopped: bool,
     /// Whether they also hold transactions open. Without those, transactions have more batches.
     pub(super) has_turns: bool,
+    /// How many of four writes are ordered as 0.3.0 does.
+    pub(super) older_share: u32,
+    pub(super) aim: Aim,
     pub(super) healed: bool,
     pub(super) is_told: bool,
     /// Counts connections and requests.
@@ -100,6 +120,7 @@ impl World {
         let clients = (0..rng.usize(2..7)).map(|_| Client::new(rng.usize(0..count))).collect();
         Self {
             has_turns: rng.u32(0..3) > 0,
+            older_share: [0, 0, 2, 4][rng.usize(0..4)],
             rng,
             now: 0,
             summary: Summary::default(),
@@ -111,6 +132,13 @@ impl World {
             hold: None,
             last_batches: BTreeMap::new(),
             clients_stopped: false,
+            aim: match seed % 64 {
+                26..42 => Aim::Deviations,
+                42..47 => Aim::CrashBeforeTurn,
+                47 => Aim::StartsDown,
+                48.. => Aim::Stragglers,
+                _ => Aim::None,
+            },
             healed: false,
             is_told,
             names: 0,
@@ -122,11 +150,15 @@ impl World {
         for id in 0..self.servers.len() {
             let delay = self.rng.u64(0..500_000);
             self.schedule(delay, Event::Start(id));
+            if self.aim == Aim::StartsDown {
+                self.servers[id].database.is_up = false;
+                self.schedule(CHAOS / 3, Event::DatabaseUp(id));
+            }
         }
         for client in 0..self.clients.len() {
             self.schedule(1_000, Event::ClientStep(client));
         }
-        self.schedule(500_000, Event::Fault);
+        self.schedule(if self.aim == Aim::StartsDown { CHAOS } else { 500_000 }, Event::Fault);
         self.schedule(PUBLISH, Event::Publish);
         self.run_until(CHAOS);
         self.heal();
@@ -159,6 +191,12 @@ impl World {
                 }
             }
             Event::Start(id) => self.start(id),
+            Event::KillHolder(id, incarnation) => {
+                if self.lives(id, incarnation) && !self.healed {
+                    self.summary.holder_kills += 1;
+                    self.kill_for_a_while(id);
+                }
+            }
             Event::Connect(id, incarnation) => {
                 if self.lives(id, incarnation) {
                     self.connect(id);
@@ -173,6 +211,7 @@ impl World {
             }
             Event::Inquire { session, position, sender } => self.inquire(session, position, sender),
             Event::Turn(turn) => self.turn_step(*turn),
+            Event::CommitTurn(turn) => self.commit_turn(&turn),
             Event::Look(session, position) => self.read(session, position),
             Event::Explain(session, position) => self.explain(session, position),
             Event::Open(id, incarnation) => {
@@ -211,7 +250,10 @@ impl World {
             return;
         }
         let id = self.rng.usize(0..self.servers.len());
-        match self.rng.u32(0..16) {
+        if self.aim == Aim::Deviations {
+            self.deviate(id);
+        }
+        match self.rng.u32(0..17) {
             0 | 1 => self.kill_for_a_while(id),
             2 => (0..self.servers.len()).for_each(|id| self.kill_for_a_while(id)),
             3..=5 => self.cut_off(id),
@@ -228,6 +270,10 @@ impl World {
             }
             14 | 15 => self.deviate(id),
             12 => self.begin_hold(),
+            16 => {
+                let position = self.servers[id].process.as_ref().map_or(0, |process| process.core.position());
+                self.feed_core(id, Input::Stalled(position));
+            }
             11 => {
                 self.note(|| format!("the clock of server {id} jumps"));
                 self.servers[id].ahead = self.rng.i64(0..1_000_000_000);

@@ -50,7 +50,7 @@ impl Applier {
     pub(super) fn grant(&mut self, now: i64, ticket: Ticket, batch: &Batch, outputs: &mut Vec<Output>) {
         let (position, has_session) = (self.progress.position, !is_batch(ticket));
         // Only the applier restores sequences, and syncs.
-        let is_dirty = mutant!(GrantsBeforeRestore => false, else self.restore) || self.must_sync(now);
+        let is_dirty = mutant!(GrantsBeforeRestore => false, else self.restore || self.must_sync(now));
         if !matches!(self.state, State::Idle) || self.holds(position) || has_session && is_dirty {
             return;
         }

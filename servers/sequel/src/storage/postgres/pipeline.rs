@@ -320,7 +320,7 @@ impl Reading {
         let capture = self.capture();
         match frame.tag() {
             b'D' if capture == Capture::Changes => {
-                self.collector.iter_mut().for_each(|own| own.take(frame.body()))
+                self.collector.iter_mut().for_each(|own| own.take(frame.body()));
             }
             b'E' => self.refused = Some(frame),
             b'D' if capture == Capture::Rows && self.current.len() + frame.bytes().len() > MAX_ROWS => {

@@ -82,7 +82,7 @@ impl Session {
     /// Keeps the statement if it has changed definitions, and returns whether it has.
     pub(super) fn after_definition(
         &mut self,
-        pending: PendingDefinition,
+        pending: &PendingDefinition,
         bound: &Bound,
         exchange: &Exchange,
     ) -> Result<bool, Message> {

@@ -52,7 +52,7 @@ impl Watch {
                 match Body(response.body()).list(Body::value).ok().and_then(|values| *values.first()?) {
                     Some(flag @ (b"t" | b"f")) => self.is_muted = flag == b"t",
                     level => {
-                        self.level = rank(&String::from_utf8_lossy(level.unwrap_or_default())).unwrap_or(2)
+                        self.level = rank(&String::from_utf8_lossy(level.unwrap_or_default())).unwrap_or(2);
                     }
                 }
                 true

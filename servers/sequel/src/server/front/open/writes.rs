@@ -206,7 +206,7 @@ impl Session {
 
     pub(super) fn on_written(&mut self, steps: &mut Steps, write: PendingWrite, mut exchange: Exchange) {
         let Some(Execution { bound, .. }) = steps.units[0].execution.clone() else { return };
-        let is_redefined = match write.definition.map(|own| self.after_definition(own, &bound, &exchange)) {
+        let is_redefined = match write.definition.map(|own| self.after_definition(&own, &bound, &exchange)) {
             Some(Err(error)) => return self.refuse(steps, &error),
             other => other == Some(Ok(true)),
         };

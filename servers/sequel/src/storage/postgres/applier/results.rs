@@ -22,7 +22,7 @@ impl Applier {
             let own: Vec<Bytes> = own.filter(|bytes| !bytes.is_empty()).collect();
             match step {
                 Step::Execute { request, .. } => {
-                    results.push(self.writes.done(request, Reply { failed: false, frames: own }))
+                    results.push(self.writes.done(request, Reply { failed: false, frames: own }));
                 }
                 Step::Collect { named, .. } => {
                     match collector.take().unwrap_or_default().finish(named, &self.writes.notifications) {

@@ -257,9 +257,9 @@ impl<'c> Writer<'c> {
         let context = |at: usize| script.and_then(|script| script.contexts.get(&at));
         let moment = Moment { time: script.map_or(moment.time, |script| script.time), ..moment };
         if self.capture.is_some() {
-            self.present.begin_now()
+            self.present.begin_now();
         } else {
-            self.present.begin(moment)
+            self.present.begin(moment);
         }
         let before = self.connection.total_changes();
         // Violations outlast the table that has deferred them.
