@@ -129,7 +129,7 @@ impl Reach {
         !self.setters.is_empty() || self.is_dynamic
     }
 
-    fn sets(&self, name: &str) -> bool {
+    pub(crate) fn sets(&self, name: &str) -> bool {
         self.setters.iter().any(|setter| setter.name == name)
     }
 

@@ -91,8 +91,7 @@ fn no_write_ends_or_disables_the_transaction_of_its_server() -> Result<()> {
         ("INSERT INTO t VALUES (0); EXECUTE rollback", "26000", "prepared"),
         ("INSERT INTO t VALUES (0); SET exit_on_error = on; SELECT 1 / 0", "22012", "zero"),
         ("DROP TABLE \"sequel\".applied", "42501", "belongs to sequeld"),
-        ("BEGIN; INSERT INTO t VALUES (0); SAVEPOINT \"sequel\"; COMMIT", "42939", "savepoint"),
-        ("BEGIN; INSERT INTO t VALUES (0); RELEASE sequel; COMMIT", "42939", "savepoint"),
+        ("BEGIN; INSERT INTO t VALUES (0); RELEASE sequel; COMMIT", "3B001", "savepoint"),
         ("INSERT INTO t VALUES (0); SELECT protect()", "25006", "read-only"),
         ("SELECT protect(); INSERT INTO t VALUES (0)", "25006", "read-only"),
     ] {

@@ -101,7 +101,7 @@ fn fate(
         "each denial is audited: {context}; {sql}"
     );
     let ordered =
-        conversation.0.take_order().is_some_and(|request| matches!(request.work, Work::Statements(_)));
+        conversation.0.take_order().is_some_and(|request| matches!(request.work, Work::Write { .. }));
     Fate { relayed, ordered, denied }
 }
 
@@ -153,5 +153,5 @@ fn a_reader_may_wait_for_earlier_writes() {
     conversation.query("SET sequel.reads = 'sync'");
     conversation.database("C", Some(b'I'));
     conversation.query("SELECT 1");
-    assert!(conversation.0.take_order().is_some_and(|request| !matches!(request.work, Work::Statements(_))));
+    assert!(conversation.0.take_order().is_some_and(|request| !matches!(request.work, Work::Write { .. })));
 }

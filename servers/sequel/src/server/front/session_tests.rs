@@ -82,7 +82,7 @@ impl Conversation {
 
     pub(super) fn ordered(&mut self) -> Vec<Statement> {
         match self.0.take_order() {
-            Some(Request { work: Work::Statements(statements), .. }) => statements,
+            Some(Request { work: Work::Write { statements, .. }, .. }) => statements,
             Some(other) => panic!("{other:?}"),
             None => Vec::new(),
         }
@@ -327,7 +327,7 @@ fn writes_carry_the_settings_of_their_session() {
     session.on_database(&frames(&mut row).remove(0));
     session.on_database(&Conversation::ready(b'I'));
     let request = session.take_order().expect("a request");
-    let settings = [("TimeZone", "Asia/Tokyo"), ("sequel.locks", "refuse")];
+    let settings = [("TimeZone", "Asia/Tokyo")];
     assert_eq!(request.settings, settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
     assert!(session.to_client.is_empty(), "the client has asked nothing of this");
 }

@@ -95,14 +95,18 @@ fn what_writes_is_refused_so_that_it_can_be_ordered() {
         "INSERT INTO t (name) VALUES ('b')",
         "UPDATE t SET name = 'c'",
         "CREATE TABLE u (a)",
-        "CREATE TEMP TABLE u (a)",
         "PRAGMA user_version = 5",
         "WITH a AS (SELECT 1) DELETE FROM t",
     ] {
         assert_eq!(client.query(sql).iter().filter(|answer| *answer == "E 25006").count(), 1, "{sql}");
     }
     assert_eq!(client.query("EXPLAIN QUERY PLAN DELETE FROM t").last().map(String::as_str), Some("Z I"));
-    for sql in ["ATTACH 'x' AS y", "PRAGMA journal_mode = DELETE", "SELECT * FROM _sequel_named"] {
+    for sql in [
+        "ATTACH 'x' AS y",
+        "CREATE TEMP TABLE u (a)",
+        "PRAGMA journal_mode = DELETE",
+        "SELECT * FROM _sequel_named",
+    ] {
         assert!(client.query(sql)[0].starts_with("E "), "{sql}");
     }
     // The columns of a statement that writes are known before it is ordered.

@@ -51,8 +51,8 @@ impl Session {
         match message.tag() {
             b'S' | b'H' => return,
             b'X' => return self.end(),
-            // Twice the limit is unlikely to become less than the limit as rows.
-            b'd' if *input <= 2 * MAX_CHANGES => {
+            // Some drivers take the end of a `COPY` for its success, and would miss an error of the commit.
+            b'd' if *input + message.body().len() <= MAX_CHANGES => {
                 *input += message.body().len();
                 return self.to_database.put_slice(message.bytes());
             }

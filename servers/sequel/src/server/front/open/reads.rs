@@ -9,7 +9,7 @@ use crate::server::front::answers::rows_before_write;
 use crate::server::front::group::End;
 use crate::server::front::session::Session;
 use crate::server::front::statements::Bound;
-use crate::sql::{Dialect, Statement};
+use crate::sql::{Dialect, Kind, Statement};
 use crate::wire::Message;
 
 impl Session {
@@ -120,8 +120,15 @@ impl Session {
         // The result of a named write is kept, which a second attempt would spoil.
         let is_named = self.settings.request.is_some() && reach.writes;
         let is_write = *class == Class::Write || execution.writes || reach.is_silent_write() || is_named;
+        // The end of a guard would undo that mode, which has to stop the writes that follow.
+        let protects =
+            reach.sets("transaction_read_only") && steps.statements().any(|own| own.kind == Kind::Write);
         let tokens = statement.executed_tokens();
-        if is_in_turn && !exports_snapshot(&tokens) || is_write || *class == Class::Lock && is_postgres {
+        if is_in_turn && !exports_snapshot(&tokens)
+            || is_write
+            || protects
+            || *class == Class::Lock && is_postgres
+        {
             self.write(steps, execution);
         } else if *class != Class::Read && !self.open.has_turn() || self.wants_turn_early() {
             self.request_turn(steps);
