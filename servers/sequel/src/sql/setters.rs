@@ -11,7 +11,7 @@ pub(super) const COMPUTED: &str = "";
 /// A `SET`, a `RESET`, a `set_config()` or an `UPDATE pg_settings`. One with a computed scope counts as two.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Setter {
-    /// The name of the setting in lower case, or [`COMPUTED`].
+    /// The name of the setting in lower case, or `COMPUTED`.
     pub name: String,
     /// Whether the value ends with the transaction.
     pub is_local: bool,
